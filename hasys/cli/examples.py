@@ -167,6 +167,7 @@ EXAMPLES: dict[str, list[str]] = {
     "backup": ["hasys backup shop.backup"],
     "restore": ["hasys restore shop.backup", "hasys restore --rejoin", "hasys restore shop.backup --ca-only"],
     "retry": ["hasys retry web"],
+    "recover": ["hasys recover", "hasys recover web --dry-run", "hasys recover --standalone"],
     "failover": ["hasys failover web --force --to n2 --reason 'n1 has no power'"],
     "fence-confirm": ["hasys fence-confirm n1 --reason 'power cable removed'"],
     "resolve": ["hasys resolve web --node n2 --role standby"],

@@ -299,6 +299,12 @@ COMMANDS = {
         msg("help_summary.restore", "Restore the cluster from a backup."),
         _DATA,
     ),
+    "recover": LazyCommand(
+        "hasys.cli.commands.recover.command",
+        "recover",
+        msg("help_summary.recover", "Find out why a service is down, and bring it back."),
+        _RECOVER,
+    ),
     "retry": LazyCommand(
         "hasys.cli.commands.operations",
         "retry",

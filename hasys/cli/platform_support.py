@@ -17,7 +17,7 @@ WINDOWS_MODULES = dict.fromkeys(("join", "install"), "hasys.cli.commands.windows
 LINUX_COMMANDS = frozenset(
     {
         *("demo", "doctor", "init", "protect", "unprotect", "adopt", "module", "new", "menu", "rolling", "approve"),
-        *("volume", "quarantine", "restore", "invite", "leave", "uninstall", "upgrade", "renew"),
+        *("volume", "quarantine", "restore", "invite", "leave", "uninstall", "upgrade", "renew", "recover"),
         *("agent", "guard", "health", "telemetry", "command-files", "directory relabel"),
         *("manager protect", "manager unprotect", "manager snapshot", "manager standby"),
         *("witness serve", "witness list", "witness add", "witness remove", "witness restart"),

@@ -33,6 +33,10 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     if IS_WINDOWS and config.me.role != "Witness":
         raise needs_linux(config.name)
     RoleLock(config.run_dir, role).acquire()
+    if config.standalone_marker.exists():
+        from hasys.node.standalone.notice import describe_standalone
+
+        raise ConfigRefused(describe_standalone(config))
     if role in _ROLES_NEEDING_ADDRESS:
         from hasys.model import key_generation  # It loads OpenSSL, which the supervisor does not need.
         from hasys.node.membership.machine_verification import wait_for_own_address

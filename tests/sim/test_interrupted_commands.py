@@ -98,7 +98,7 @@ WITHOUT_SCENARIO = {
     "is a process, a front end of other commands, or one step of another command": """
         agent run, command-files, guard run, guard stand-in, health run, manager notifier run, manager run,
         manager standby, menu, node hand-over, node job, node run, node service, node volume, store hold, store run,
-        telemetry run, top, witness run, witness serve""",
+        recover, telemetry run, top, witness run, witness serve""",
     "leaves each restart to systemd, an agent or the shared witness, which completes it without the client": """
         install, join, manager install, manager notifier install, volume verify, witness add, witness restart""",
     "disconnects only a replica that is unused and already out of sync, and can be repeated": """
@@ -362,3 +362,18 @@ def test_suspended_command_ends_if_another_has_taken_over(monkeypatch: pytest.Mo
         cluster.sleep(2 * SILENCE_SECONDS)
         assert isinstance(task.exception(), Superseded)
         assert unfinished_commands(cluster) == []
+
+
+@pytest.mark.parametrize("name", ["protect", "unprotect", "module upgrade", "postgresql restore", "apply", "site move"])
+def test_recover_runs_the_remedy(name: str) -> None:
+    scenario = SCENARIOS[name]
+    for step in range(2, 12):
+        with prepared(scenario) as cluster:
+            interrupt(cluster, scenario.command, "SIGKILL", step)
+            cluster.sleep(SILENCE_SECONDS + 3)
+            if not is_served(cluster):
+                assert has_message(cluster.must_run("recover", "--yes"), "recover.command_interrupted")
+                cluster.sleep(3)
+                assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
+                return
+    pytest.fail("no interruption stopped the service")

@@ -52,6 +52,7 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
             run_with_client(lambda cluster: _print_once(cluster, group, output))
         except Unavailable:
             _report_unfinished_restore()
+            _report_standalone_mode()
             raise
     elif output == "json" or not stdout_console().is_terminal:
         run_with_client(lambda cluster: _print_status_changes(cluster, group, output, repeat=repeat))
@@ -72,6 +73,7 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
         from hasys.node.recovery.quorum_override import merge_local_guard_status
 
         await merge_local_guard_status(current, group)
+        _report_standalone_mode()
         if (restore := _report_unfinished_restore()) and output == "json":
             current.cluster.unfinished_commands.append(restore)
     if output == "json":
@@ -87,6 +89,8 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
         print_renderables([render_status(current, time_formatter=make_time_formatter())])
         for text in _describe_unfinished_commands(current, group):
             echo("\n" + text)  # A remedy that was wrapped like the tables could not be pasted.
+        if any(view.phase in ("Blocked", "Failed") and not (view.stopped or view.held_by) for view in current.groups):
+            warn("\n" + msg("cli_status.recover_hint", "To bring the service back, run 'hasys recover'."))
 
 
 def _report_unfinished_restore() -> pb.UnfinishedCommand | None:
@@ -97,6 +101,17 @@ def _report_unfinished_restore() -> pb.UnfinishedCommand | None:
     if record := find_restore(context_path()):
         warn(describe_restore(record))
     return record
+
+
+def _report_standalone_mode() -> None:
+    if IS_WINDOWS:
+        return
+    from hasys.node.config_discovery import find_own_member
+    from hasys.node.standalone.notice import describe_standalone
+
+    with suppress(HasysError):
+        if (config := find_own_member(context_path())) is not None and config.standalone_marker.exists():
+            warn(describe_standalone(config))
 
 
 def _describe_unfinished_commands(status: api.StatusResponse, group: str) -> list[str]:

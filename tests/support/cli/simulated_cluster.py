@@ -26,6 +26,7 @@ from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status_service import StatusService
 from hasys.api.server.stream_limits import StreamLimiter
+from hasys.api.server.what_if_service import WhatIfService
 from hasys.cli.main import app
 from hasys.config import Member
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
@@ -94,6 +95,11 @@ class _Loop(VirtualLoop):
 class _Metrics(StoreMetrics):
     def get(self, node: str) -> mpb.NodeFigures:
         return mpb.NodeFigures(addresses={m.addresses[0]: "eth0" for m in MEMBERS if m.name == node})
+
+
+class _WhatIf(WhatIfService):
+    async def _simulate(self, simulate: Any, event: Any, view: Any) -> Any:
+        return simulate(event, view)  # Virtual time would not wait for a thread.
 
 
 class _Terminal(io.StringIO):
@@ -182,6 +188,7 @@ class SimulatedCluster:
             ),
             "Operations": OperationsService(machine, writer, tracker),
             "Status": StatusService(machine, status.fill_status_incrementally, streams),
+            "WhatIf": _WhatIf(machine, status, clock),
             "Differences": DifferencesService(machine, writer, settings.lease_secret),
             "Maintenance": MaintenanceService(settings, machine, engine, members, writer, lambda: status.view(clock())),
         }
@@ -249,6 +256,8 @@ def simulated_cluster() -> Iterator[SimulatedCluster]:
             patch.setenv("HASYS_DEBUG", "1")
             cluster = runner.run(create())
             patch.setattr("asyncio.run", cluster.complete)
+            patch.setattr("hasys.util.waiting.clock.now", clock)
+            patch.setattr("hasys.util.waiting.clock.sleep", cluster.sleep)
             cluster.sleep(1)
             yield cluster
     finally:

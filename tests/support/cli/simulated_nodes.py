@@ -58,8 +58,8 @@ class SimulatedNodes:
         self._machine, self._engine, self._changed = machine, engine, asyncio.Event()
         machine.subscribe(lambda index, changes: self._changed.set())
 
-    def cut_power(self, name: str) -> None:
-        """Switch a server off, and let it boot again."""
+    def cut_power(self, name: str, *, boots: bool = True) -> None:
+        """Switch a server off, and by default let it boot again."""
         server = self.servers[name]
 
         def boot() -> None:
@@ -76,7 +76,8 @@ class SimulatedNodes:
         self.leases.alive.remove(name)
         self._changed.set()
         self.on_lease_change()
-        asyncio.get_running_loop().call_later(BOOT_SECONDS, boot)
+        if boots:
+            asyncio.get_running_loop().call_later(BOOT_SECONDS, boot)
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -93,7 +94,7 @@ class SimulatedNodes:
                         steps[name] = steps.get(name) or tasks.create_task(self._execute(name, spec))
 
     @contextmanager
-    def _editing(self, ref: Ref) -> Iterator[Any]:
+    def editing(self, ref: Ref) -> Iterator[Any]:
         stored = self._machine.get(ref)
         assert stored is not None
         obj = copy_object(stored)
@@ -121,17 +122,18 @@ class SimulatedNodes:
                 continue
             if wanted and obj.WhichOneof("kind") in ("postgresql", "replicated_directory"):
                 self._promote(group, obj, *wanted)
-            with self._editing(ref_of(obj)) as status:
+            with self.editing(ref_of(obj)) as status:
                 if holder := wanted or held:
                     (status.node, status.epoch), status.observed_generation = holder, resource.metadata.generation
                     state = "Failed" if self.starts_fail and obj.HasField("systemd_unit") else "Running"
+                    status.message = f"attempt {assignment.attempt}" if state == "Failed" and wanted else ""
                     status.gone = resource.metadata.HasField("deleting")
                     status.state = state if wanted and not status.gone else "Stopped"
                 self._describe_replicas(obj, status, wanted[0] if wanted else "")
 
     def _promote(self, group: pb.Group, obj: pb.Object, node: str, epoch: int) -> None:
         names = [item.name for item in group.spec.nodes]
-        with self._editing(Ref("Group", "", group.metadata.name)) as status:
+        with self.editing(Ref("Group", "", group.metadata.name)) as status:
             if obj.HasField("replicated_directory"):
                 members = dict.fromkeys(names, "b1.1")
                 status.directories.CopyFrom(
@@ -178,7 +180,7 @@ class SimulatedNodes:
         self._report(name, result)
 
     def _report(self, name: str, result: pb.RunResult) -> None:
-        with self._editing(Ref("Operation", "", name)) as status:
+        with self.editing(Ref("Operation", "", name)) as status:
             if status.state == "Running" and not status.run.outcome:
                 status.run.CopyFrom(result)
 
@@ -208,7 +210,7 @@ class SimulatedNodes:
             return {"is": "RecoveryResult", "backup": "full", "system_id": "1", "timeline": 1, "lsn": "0/1"}
         if action[0] != "upgrade":
             return {"names": ["max_connections"], "lowered": []} if action[0] == "reload" else None
-        with self._editing(Ref("Group", "", group)) as status:
+        with self.editing(Ref("Group", "", group)) as status:
             change = status.copies[name].version_change
             if action[1] == "switch":
                 change.MergeFrom(type(change)(cluster="17/main", previous_cluster="15/main", previous_nodes=["n2"]))

@@ -16,14 +16,23 @@ from hasys.v1 import objects_pb2 as pb
 ROOT = Path(hasys.__file__).parent
 HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 
-NOT_GENERIC = ("workflows/new_services/", "workflows/protection/service_manifest.py", "importing/", "adoption/", "lab/")
-"""The code that writes manifests, and may therefore name any kind."""
+NOT_GENERIC = (
+    "workflows/new_services/",
+    "workflows/protection/service_manifest.py",
+    "importing/",
+    "adoption/",
+    "lab/",
+    "node/standalone/",
+)
+"""The code that writes manifests or translates them to systemd units, and may therefore name any kind."""
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/guard/address_", "reconciler/groups/teardown.py",
         "reconciler/network/virtual_ip_index.py", "api/schema/offline_validation.py",
+        # A recovery checks that no other machine answers for an address.
+        "node/recovery/addresses.py",
         # An address must not be saved in a network profile.
         "node/doctor/network_configuration.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.

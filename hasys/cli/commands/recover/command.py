@@ -1,0 +1,349 @@
+"""The ``hasys recover`` command, which finds out why a service is down and brings it back."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+
+import click
+
+from hasys.cli.cluster_connection import timeout_option
+from hasys.cli.cluster_context_selection import context_option, context_path, require_context_path
+from hasys.cli.commands.recover import observation
+from hasys.cli.interrupts import multi_step
+from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.output.printing import output_option, print_json
+from hasys.cli.output_translation import echo, translate
+from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.node.config_discovery import find_own_member
+from hasys.node.installation.systemd_unit_installer import node_unit_name
+from hasys.node.recovery import addresses, survivor
+from hasys.node.recovery.diagnosis import diagnose
+from hasys.node.recovery.plan import (
+    Action,
+    Plan,
+    Request,
+    Risk,
+    RiskKind,
+    Step,
+    describe_risks,
+    describe_step,
+    nodes_off,
+)
+from hasys.node.recovery.procedure import Recovery
+from hasys.node.standalone import mode
+from hasys.node.standalone.notice import describe_standalone
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.util import grpc_event_loop, systemd
+
+_REASON = "hasys recover"
+
+
+@dataclass(slots=True)
+class _Consent:
+    """The ways in which the operator can agree."""
+
+    yes: bool
+    accept_loss: bool
+    fingerprint: str = ""
+    """The plan that a user of the web manager has confirmed."""
+
+    def confirm_plan(self, plan: Plan) -> None:
+        _print_plan(plan)
+        if not self.fingerprint:
+            self.confirm(plan.risks)
+        elif self.fingerprint != plan.fingerprint:
+            raise Refused(
+                msg("recover.plan_changed", "these steps differ from the confirmed ones; start the recovery again")
+            )
+
+    def confirm(self, risks: Sequence[Risk]) -> None:
+        loses_data = not self.accept_loss and any(risk.needs_accept_loss for risk in risks)
+        if self.yes and not loses_data:
+            return
+        if self.yes or not _is_interactive():
+            flags = "--yes --accept-loss" if loses_data else "--yes"
+            raise Refused(
+                msg("recover.not_confirmed", "not confirmed; answer on a terminal, or use {flags}", flags=flags)
+            )
+        question = msg("recover.ask_loss", "Continue and LOSE DATA") if loses_data else msg("recover.ask", "Continue")
+        if not click.confirm(translate(question, err=True), err=True):
+            raise Refused(msg("recover.declined", "not confirmed; these steps were not taken"))
+
+
+def _is_interactive() -> bool:
+    return sys.stdin.isatty()
+
+
+@click.command()
+@click.argument("group", type=GROUP, required=False, default="")
+@click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Node to start on. Default: the safest one.")
+@click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
+@click.option("--yes", is_flag=True, help="Do not ask. This confirms that the members without a response are off.")
+@click.option("--accept-loss", is_flag=True, help="With --yes, also start from an outdated or inconsistent replica.")
+@click.option("--standalone", is_flag=True, help="Last resort: stop hasys here, and let systemd run the groups.")
+@click.option("--undo", is_flag=True, help="With --standalone, return the groups to hasys.")
+@click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
+              help="The node.yaml of this machine's member, if it is not under /etc/hasys.")  # fmt: skip
+@click.option("--confirmed", default="", hidden=True)
+@output_option("table", "json")
+@timeout_option("5m", "for each step")
+@context_option
+@multi_step(on_hangup="finish")
+def recover(
+    group: str, node: str, dry_run: bool, yes: bool, accept_loss: bool, standalone: bool, undo: bool,
+    path: Path | None, confirmed: str, output: str, timeout: float,
+) -> None:  # fmt: skip
+    """Bring back GROUP, or every group that is down.
+
+    The command finds the cause, shows the safest step and what it may lose, and asks before it acts. It never moves a
+    running group. A group that was stopped or is in maintenance mode is recovered only if you name it.
+
+    Without a majority, run the command as root on the server that should serve. See 'hasys docs troubleshooting'.
+    """
+    if (undo and (group or not standalone)) or (standalone and node):
+        raise click.UsageError(
+            msg("recover.standalone_usage", "use '--standalone [GROUP]' or '--standalone --undo', without --to")
+        )
+    if output == "json" and (standalone or not dry_run):
+        raise click.UsageError(msg("recover.json_usage", "-o json requires --dry-run, and excludes --standalone"))
+    config, consent = find_own_member(context_path(), path), _Consent(yes, accept_loss, confirmed)
+    if standalone:
+        if config is None:
+            raise Refused(msg("recover.needs_member", "run this command as root on a server of the cluster"))
+        if undo:
+            _leave_standalone(config, consent, timeout, dry_run=dry_run)
+        else:
+            _enter_standalone(config, group, consent, dry_run=dry_run)
+    elif config is not None and config.standalone_marker.exists():
+        raise Refused(describe_standalone(config))
+    elif dry_run:
+        plan = diagnose(observation.observe(require_context_path(), config), Request(group, node))
+        (_print_plan_as_json if output == "json" else _print_plan)(plan)
+    else:
+        _run(config, Request(group, node), consent, timeout)
+
+
+def _run(
+    config: NodeConfig | None, request: Request, consent: _Consent, timeout: float, confirmed: set[Risk] | None = None
+) -> None:
+    settings = require_context_path()
+    recovery = Recovery(
+        lambda: observation.observe(settings, config and load(config.path)),  # A step can change the node's mode.
+        consent.confirm_plan, partial(_execute, config, timeout), echo, timeout, confirmed,
+    )  # fmt: skip
+    for line in recovery.run(request).findings:
+        echo(line)
+    if recovery.confirmed is None:
+        echo(msg("recover.nothing_to_do", "there is nothing to recover"))
+
+
+def _describe_findings(plan: Plan) -> list[str]:
+    lines = list(dict.fromkeys((*plan.findings, *plan.waits, *plan.obstacles)))
+    if not (plan.steps or plan.waits or plan.obstacles):
+        lines.append(msg("recover.nothing_to_do", "there is nothing to recover"))
+    return lines
+
+
+def _print_plan(plan: Plan) -> None:
+    for line in _describe_findings(plan):
+        echo(line)
+    if plan.steps:
+        echo(concat("\n", msg("recover.steps_heading", "The safest way to recover:")))
+        for number, step in enumerate((*plan.steps, *plan.expected), 1):
+            echo(concat(f"  {number}. ", describe_step(step)))
+        _print_risks(plan.risks)
+
+
+def _print_risks(risks: Sequence[Risk]) -> None:
+    click.echo()
+    for line in describe_risks(risks):
+        echo(msg("recover.warning", "WARNING: {message}", message=line))
+    if not risks:
+        echo(msg("recover.no_loss", "No data will be lost."))
+
+
+def _print_plan_as_json(plan: Plan) -> None:
+    """Print the plan. Its texts follow ``HASYS_LANG``, because the web manager shows them."""
+    steps = [
+        {
+            "action": step.action.value,
+            "group": step.group,
+            "node": step.node,
+            "text": translate(describe_step(step)),
+            "risks": [{"kind": risk.kind.value, "group": risk.group, "node": risk.node} for risk in step.risks],
+        }
+        for step in (*plan.steps, *plan.expected)
+    ]
+    findings, warnings = ([*map(translate, lines)] for lines in (_describe_findings(plan), describe_risks(plan.risks)))
+    print_json({"findings": findings, "steps": steps, "warnings": warnings, "fingerprint": plan.fingerprint})
+
+
+# ---------------------------------------------------------------- steps
+def _execute(config: NodeConfig | None, timeout: float, step: Step) -> None:
+    if step.action is Action.START_HASYS:
+        assert config is not None
+        systemd.start(node_unit_name(config))
+        return
+    if step.action is Action.CONTINUE_ALONE:
+        assert config is not None
+        _continue_alone(load(config.path), step, timeout)
+        return
+    options = {"--yes": "", "--reason": _REASON, **({"--config": str(config.path)} if config else {})}
+    if step.action is not Action.FINISH_COMMAND:  # A restore has its own, much longer timeout.
+        options["--timeout"] = f"{round(timeout * 1000)}ms"
+    for arguments in command_lines(step):
+        _invoke(arguments, options)
+
+
+def _continue_alone(config: NodeConfig, step: Step, timeout: float) -> None:
+    """Make this node the only voter, unless that has gained a risk since the diagnosis."""
+    plan = survivor.plan_continuation(config)
+    risks = (*nodes_off(plan.absent), *observation.describe_continuation(plan, {}).risks)
+    if any(risk not in step.risks and not risk.needs_accept_loss for risk in risks):  # An outdated group stays blocked.
+        raise Refused(
+            msg("recover.plan_changed", "these steps differ from the confirmed ones; start the recovery again")
+        )
+    survivor.continue_alone(plan, timeout)
+
+
+def command_lines(step: Step) -> list[list[str]]:
+    """Return the arguments of the hasys commands that carry out a step."""
+    group, node = step.group, step.node
+    if step.action is Action.FINISH_COMMAND:
+        words = shlex.shlex(step.command, posix=True, punctuation_chars=";")
+        words.whitespace_split, words.commenters = True, ""
+        return [[*command][1:] for is_end, command in groupby(words, lambda word: word == ";") if not is_end]
+    forced = ["failover", group, "--force", "--to", node]
+    forced += ["--accept-loss"] * step.has_risk(RiskKind.DATA_LOSS)
+    forced += ["--accept-mixture"] * step.has_risk(RiskKind.INCONSISTENT)
+    arguments = {
+        Action.END_MAINTENANCE: ["maintenance", "off", f"group/{group}" if group else f"node/{node}"],
+        Action.UNDRAIN: ["undrain", node],
+        Action.START: ["start", group, "--to", node],
+        Action.RETRY: ["retry", group],
+        Action.SWITCHOVER: ["switchover", group, "--to", node],
+        Action.CONFIRM_SITE: ["site", "confirm"],
+        Action.CONFIRM_OFF: ["fence-confirm", node],
+        Action.FAILOVER: forced,
+        Action.OVERRIDE_QUORUM: forced,
+        Action.TAKE_OVER_SITE: ["site", "recover", "--others-are-off"],
+    }
+    return [arguments[step.action]]
+
+
+def _invoke(arguments: Sequence[str], options: dict[str, str]) -> None:
+    """Run another hasys command in this process, and add those of the options that it has."""
+    root = click.get_current_context().find_root()
+    command, words = root.command, list(arguments)
+    while isinstance(command, click.Group):
+        _, found, words = command.resolve_command(root, words)
+        assert found is not None
+        command = found
+    known = {name for parameter in command.params for name in parameter.opts}
+    added = [f"{name}={value}" if value else name for name, value in options.items() if name in known]
+    with command.make_context(command.name, [*added, *words], parent=root) as context:
+        command.invoke(context)
+
+
+# ---------------------------------------------------------------- standalone mode
+def _find_responding_servers(config: NodeConfig) -> list[str]:
+    try:
+        views = grpc_event_loop.run(observation.ask_members(context_path(), config))
+    except HasysError:  # Damaged client settings must not prevent the last resort.
+        return []
+    return [name for name in _other_servers(config) if name in views]
+
+
+def _other_servers(config: NodeConfig) -> list[str]:
+    return [member.name for member in config.members if member.runs_groups and member.name != config.name]
+
+
+def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_run: bool) -> None:
+    record = mode.read_record(config) or mode.Record()
+    plan = mode.plan_standalone(config, [*record.groups, *([group] if group else [])])
+    if names := ", ".join(_find_responding_servers(config)):
+        raise Refused(
+            msg(
+                "standalone.servers_respond",
+                "hasys is running on {names}, and could start the same groups there; use 'hasys "
+                "recover', or shut those machines down first",
+                names=names,
+            )
+        )
+    if holders := addresses.find_other_holders(plan.resources, config.name):
+        raise Refused(join_texts("; ", holders.values()))
+    added = [name for name in plan.unit_set.units if name not in record.groups]
+    objects = persistent_object_cache.read_objects(config)
+    risks = [*nodes_off(_other_servers(config)), *observation.assess_replicas(config, objects, added)]
+    echo(
+        msg(
+            "standalone.plan",
+            "hasys will stop on {node}, also after a reboot, and systemd will run these groups: "
+            "{names}. They will have "
+            "no replication, monitors, backups or failover. The other servers must stay off until you undo this.",
+            node=config.name,
+            names=", ".join(plan.unit_set.units),
+        )
+    )
+    for line in plan.unit_set.omissions:
+        echo(line)
+    _print_risks(risks)
+    if dry_run:
+        return
+    consent.confirm(risks)
+    if added or not record.is_prepared:
+        echo(msg("standalone.stopping", "stopping hasys"))
+        record = mode.enter(config, plan)
+    mode.start(config, record)
+    echo(describe_standalone(config))
+
+
+def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, dry_run: bool) -> None:
+    if (record := mode.read_record(config)) is None:
+        raise Refused(
+            msg(
+                "standalone.not_active",
+                "{node} is not in standalone mode; if a group is down, run 'hasys recover'",
+                node=config.name,
+            )
+        )
+    echo(
+        msg(
+            "standalone.undo_plan",
+            "These groups will stop, and hasys will start them again: {names}.",
+            names=", ".join(record.groups),
+        )
+    )
+    if names := ", ".join(_find_responding_servers(config)):
+        text = msg(
+            "standalone.others_win",
+            "hasys is running on {names}, whose data can replace everything that {node} has written "
+            "in standalone mode. "
+            "To keep the data of {node}, shut those machines down first.",
+            names=names,
+            node=config.name,
+        )
+        risks, request, implied = [Risk(RiskKind.DATA_LOSS, text=text)], Request(), []
+    else:
+        # hasys takes the newest data for a modified replica. What it lacks was given up when the mode began.
+        kinds = (RiskKind.DATA_LOSS, RiskKind.INCONSISTENT)
+        implied = [Risk(kind, group, config.name) for group in record.groups for kind in kinds]
+        implied += nodes_off(member.name for member in config.members if not member.runs_groups)
+        risks, request = list(nodes_off(_other_servers(config))), Request(node=config.name)
+    _print_risks(risks)
+    if not dry_run:
+        consent.confirm(risks)
+        mode.leave(config, record)
+        _run(config, request, consent, timeout, {*risks, *implied})
+        for group in (obj.group for obj in persistent_object_cache.read_objects(config)):
+            if group.metadata.name in record.groups and group.status.assignment.stopped:
+                _run(config, replace(request, group=group.metadata.name), consent, timeout, {*risks, *implied})

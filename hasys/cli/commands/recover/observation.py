@@ -1,0 +1,228 @@
+"""Collect the situation that ``hasys recover`` diagnoses. The functions block, and change nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from hasys.api.client import Client
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.prose_fields import get_prose
+from hasys.cli import cluster_connection
+from hasys.cli.output.site_takeover_forecast import forecast_takeover
+from hasys.config import NodeConfig
+from hasys.conversion.placement_input import group_of
+from hasys.directories.storage.local_replica import read_lag
+from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, Unknown, Unreached
+from hasys.model.farm_names import is_instance
+from hasys.model.placement_records import Phase
+from hasys.node.installation.systemd_unit_installer import is_service_installed
+from hasys.node.recovery import addresses, database_override, site_takeover, survivor
+from hasys.node.recovery.diagnosis import SERVING_PHASES
+from hasys.node.recovery.plan import (
+    Action,
+    Forecast,
+    Risk,
+    Situation,
+    Step,
+    Takeover,
+    data_loss,
+    inconsistent,
+    unknown_loss,
+)
+from hasys.node.recovery.quorum_override import merge_local_guard_status
+from hasys.node.supervision.process_specs import member_roles
+from hasys.placement import replicated_data
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.store.survivor import Prospect
+from hasys.util import grpc_event_loop, systemd
+from hasys.util.files import read_or_empty
+from hasys.util.role_lock import RoleLock
+from hasys.util.waiting import Attempts
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.sites.recovery import fetch_member_status
+
+LOSS_CODE, ASYNCHRONOUS_CODE = "placement.needs_accept_loss", "placement.prediction_asynchronous"
+_LEADER_LOSS_SECONDS = 30.0
+OTHERS_ALIVE_CODES = ("peer_replacement.peer_answers", "survivor.has_quorum")
+
+
+def observe(context_path: Path, config: NodeConfig | None) -> Situation:
+    """Return the current situation. ``config`` belongs to the member on this machine, if the user is its root."""
+    situation = Situation(host=socket.gethostname())
+    if config is not None:
+        roles = member_roles(config) if systemd.is_running() and is_service_installed(config) else ()
+        situation = replace(
+            situation,
+            node=config.name,
+            stopped_roles=[role for role in roles if not RoleLock(config.run_dir, role).is_held()],
+            restore_remedy=read_or_empty(config.restore_remedy_file).decode(),
+        )
+    try:
+        situation = grpc_event_loop.run(_query_cluster(situation, context_path, config))
+    except HasysError as error:
+        if config is None and isinstance(error, Unreached | ConfigRefused):
+            raise
+        silent = config.store_members if config and isinstance(error, Unreached) else ()
+        return replace(situation, error=str(error), absent=[m.name for m in silent if m.name != situation.node])
+    if config is None or not situation.absent:
+        return situation
+    if not config.me.runs_groups:
+        return replace(situation, node="")
+    objects = persistent_object_cache.read_objects(config)
+    idle = (obj for obj in objects if ref_of(obj).group not in situation.serving)
+    situation = replace(situation, signs_of_life=addresses.find_other_holders(idle, config.name))
+    try:
+        return replace(situation, takeover=_plan_takeover(situation, context_path, config, objects))
+    except HasysError as error:
+        return replace(situation, error=str(error))
+
+
+async def ask_members(context_path: Path, config: NodeConfig) -> dict[str, api.StatusResponse]:
+    """Return the own view of each member whose store responds."""
+    members = config.store_members
+    responses = await asyncio.gather(*(fetch_member_status(context_path, member.api_endpoints) for member in members))
+    return {member.name: response for member, response in zip(members, responses, strict=True) if response is not None}
+
+
+async def _query_cluster(situation: Situation, context_path: Path, config: NodeConfig | None) -> Situation:
+    async with cluster_connection.connect() as cluster:
+        async for _ in Attempts(_LEADER_LOSS_SECONDS):
+            views = await ask_members(context_path, config) if config else {}
+            statuses = [
+                views[name] for name in sorted(views, key=lambda n: (not views[n].cluster.quorum, n != situation.node))
+            ]
+            status = statuses[0] if statuses else await cluster.status()
+            if not status.cluster.quorum or status.cluster.heir:
+                break
+            try:
+                groups, forecasts = (
+                    _by_name((await cluster.list("Group")).objects),
+                    await fetch_forecasts(cluster, status),
+                )
+                return replace(situation, status=status, groups=groups, forecasts=forecasts)
+            except (Unavailable, Unknown) as error:  # The leader was lost after it had sent the status.
+                failure = error
+        else:
+            raise failure
+    serving = {group.name: group.held_by for view in (status, *statuses) for group in view.groups if group.held_by}
+    if config is None:
+        return replace(situation, status=status, serving=serving)
+    groups = _by_name(persistent_object_cache.read_objects(config))
+    for name in sorted(groups.keys() - {group.name for group in status.groups}):  # A restarted store may know none.
+        status.groups.add(name=name, phase=Phase.BLOCKED.value, stopped=groups[name].status.assignment.stopped)
+    await merge_local_guard_status(status)
+    absent = [member.name for member in config.store_members if member.name not in (*views, config.name)]
+    return replace(situation, status=status, groups=groups, serving=serving, absent=absent)
+
+
+def _by_name(objects: Iterable[pb.Object]) -> dict[str, pb.Group]:
+    groups = (obj.group for obj in objects if obj.HasField("group"))
+    return {group.metadata.name: group for group in groups if not is_instance(group.metadata.name)}
+
+
+async def fetch_forecasts(cluster: Client, status: api.StatusResponse) -> dict[Step, Forecast]:
+    """Ask the leader about every operation that could start a group that is down."""
+    forecasts = {}
+    for group in (group for group in status.groups if group.phase not in SERVING_PHASES):
+        move = Action.START if group.stopped else Action.SWITCHOVER
+        steps = [Step(Action.RETRY, group.name), Step(move, group.name)]
+        steps += [Step(action, group.name, node) for action in (move, Action.FAILOVER) for node in group.nodes]
+        for step in steps:
+            if forecast := await _fetch_forecast(cluster, step):
+                forecasts[step] = forecast
+    return forecasts
+
+
+async def _fetch_forecast(cluster: Client, step: Step) -> Forecast | None:
+    is_forced = step.action is Action.FAILOVER
+    kind = pb.OperationSpec.Type.Value(step.action.value)
+    spec = pb.OperationSpec(type=kind, group=step.group, node=step.node, force=is_forced)
+    try:
+        response = await cluster.what_if(api.WhatIfRequest(operation=spec))
+    except Invalid:  # The operation does not apply to this kind of group.
+        return None
+    if response.needs:
+        refusal = get_prose(response, "message")
+        loss = next((m.arguments["reason"] for m in iter_coded_messages(refusal) if m.code == LOSS_CODE), refusal)
+        spec.accept_loss = True
+        return Forecast(step.node, loss, bool((await cluster.what_if(api.WhatIfRequest(operation=spec))).needs))
+    group = next((group for group in response.groups if group.name == step.group), None)
+    if response.refused or group is None:
+        return None
+    loss = next((m for m in iter_coded_messages(get_prose(group, "reason")) if m.code == ASYNCHRONOUS_CODE), "")
+    return Forecast(step.node if is_forced else group.target, loss)
+
+
+def _plan_takeover(
+    situation: Situation, context_path: Path, config: NodeConfig, objects: Sequence[pb.Object]
+) -> Takeover:
+    """Return the best mechanism that this cluster supports. Raises ``Refused``."""
+    assert situation.status is not None
+    cluster = situation.status.cluster
+    home = next((obj.cluster.status.home for obj in objects if obj.HasField("cluster")), cluster.home)
+    if cluster.heir or config.me.site != home:
+        state = site_takeover.plan_takeover(context_path, config, others_are_off=True).state
+        has_data = {risk.group for risk in assess_replicas(config, objects, situation.groups)}
+        forecasts = forecast_takeover(state, config)
+        risks = [data_loss(entry.group, config.name, entry.text) for entry in forecasts if entry.group in has_data]
+        notes = [concat(entry.group, " ", entry.text) for entry in forecasts if entry.group not in has_data]
+        return Takeover(Action.TAKE_OVER_SITE, risks, notes=notes)
+    obstacles = {
+        name: msg("recover.not_a_node", "{node} is not one of its nodes", node=config.name)
+        for name, group in situation.groups.items()
+        if all(node.name != config.name for node in group.spec.nodes)
+    }
+    try:
+        return describe_continuation(survivor.plan_continuation(config), obstacles)
+    except Refused as error:  # An override needs neither a log nor a recent cluster level.
+        if any(message.code in OTHERS_ALIVE_CODES for message in iter_coded_messages(str(error))):
+            raise
+    for name in situation.groups.keys() - obstacles.keys():
+        try:
+            database_override.check_can_be_promoted(config, name)
+        except Refused:
+            obstacles[name] = msg(
+                "recover.database_needs_majority",
+                "its database needs a majority in this cluster; start another member, or run 'hasys "
+                "recover --standalone'",
+            )
+    return Takeover(Action.OVERRIDE_QUORUM, list(assess_replicas(config, objects, situation.groups)), obstacles)
+
+
+def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, str]) -> Takeover:
+    node, risks = plan.config.name, list[Risk]()
+    for name, prospect in sorted(plan.groups.items()):
+        if prospect is Prospect.UNCERTAIN:
+            risks.append(unknown_loss(name, node))
+        elif prospect in (Prospect.OUTDATED, Prospect.UNUSABLE):
+            risks.append(data_loss(name, node))
+        if prospect is Prospect.UNUSABLE:
+            risks.append(inconsistent(name, node))
+    note = msg("recover.may_lack_changes", "{node} may lack the latest changes of the configuration", node=node)
+    return Takeover(Action.CONTINUE_ALONE, risks, obstacles, [note] if plan.may_lack_changes else [])
+
+
+def assess_replicas(config: NodeConfig, objects: Sequence[pb.Object], names: Collection[str]) -> Iterator[Risk]:
+    """Yield what starting the named groups here can lose, according to the agent's cache and this node's records."""
+    for name, stored in _by_name(objects).items():
+        group = group_of(stored, {ref: obj for obj in objects if (ref := ref_of(obj)).group == name})
+        if name not in names or not (all_data := replicated_data.data_of(group)):
+            continue
+        lag = read_lag(config.data_dir, name)
+        is_current = all(
+            data.is_in_sync(config.name) and (data.proves_sync or data.last_primary == config.name) for data in all_data
+        )
+        try:
+            database_override.check_in_sync(config, name)
+        except Refused:
+            is_current = False
+        yield unknown_loss(name, config.name) if is_current and lag is None else data_loss(name, config.name)
+        if lag is not None and lag.mixed and not lag.modified:
+            yield inconsistent(name, config.name)

@@ -1,0 +1,341 @@
+"""Choose the safest steps that bring services back. This module does no I/O.
+
+A group that serves is never moved or stopped. Data is given up only if no responding node has all of it, or if the
+operator names the node. With a majority, the leader's forecasts tell what each operation would do, so the rules here
+name no kind of data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.unfinished_commands import describe_record
+from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model.placement_records import Phase
+from hasys.node.recovery.plan import (
+    Action,
+    Forecast,
+    Plan,
+    Request,
+    Risk,
+    RiskKind,
+    Situation,
+    Step,
+    data_loss,
+    inconsistent,
+    nodes_off,
+)
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
+FENCE_WAIT_CODES = (
+    "placement.lost_holder", "placement.lost_override_holder", "placement.two_nodes_need_fence_confirm",
+    "placement.lost_without_last_resort", "placement.lost_and_fence_failed",
+)  # fmt: skip
+"""The reasons that end when the node in their argument ``node`` is confirmed to be off."""
+SITE_WAIT_CODE = "placement.remote_takeover_possible"
+RELEASE_WAIT_CODE = "placement.not_released"
+NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
+RESTORE_CODES = (NEWEST_REPLICA_CODE, "placement.restore_awaits_nodes", "placement.choice_overwrites_others")
+_CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
+_APPLY_RECORD_PREFIX = "unfinished-apply."
+_ROLLING_RECORD = "unfinished-cluster.rolling"
+
+
+def diagnose(situation: Situation, request: Request) -> Plan:
+    """Return what is wrong, and the next steps. A step that has been tried is not proposed again."""
+    plan, status = Plan(), situation.status
+    restore = _finish_command(situation.restore_remedy, "hasys restore")
+    # A node that was stopped so that its peer could take over may resume its groups when it finds itself alone.
+    start = Step(Action.START_HASYS, node=situation.node, risks=nodes_off(situation.absent))
+    if situation.restore_remedy and not (status and status.cluster.quorum):
+        # Any other step would start this member from the state that the restore is replacing.
+        if restore in request.tried:
+            plan.obstacles.append(msg("recover.restore_unfinished", "the restore has not finished on every member"))
+        else:
+            plan.steps.append(restore)
+    elif situation.stopped_roles and start not in request.tried:
+        names = ", ".join(situation.stopped_roles)
+        plan.findings.append(
+            msg("recover.roles_stopped", "not running on {node}: {names}", node=situation.node, names=names)
+        )
+        plan.steps.append(start)
+    elif status is None:
+        plan.obstacles.append(_with_last_resort(situation.error))
+    elif status.cluster.rival:
+        plan.obstacles.append(
+            msg(
+                "recover.two_sites",
+                "two sites are serving; choose the one whose writes you give up, and run 'hasys site yield SITE'",
+            )
+        )
+    else:
+        _Diagnosis(situation, status, request, plan).run()
+    plan.steps = list(dict.fromkeys(plan.steps))
+    return plan
+
+
+def _with_last_resort(cause: str) -> str:
+    return msg(
+        "recover.last_resort",
+        "{cause}; if hasys cannot be repaired in time, see 'hasys recover --standalone --dry-run'",
+        cause=cause,
+    )
+
+
+def _finish_command(remedy: str, command: str, group: str = "") -> Step:
+    text = msg(
+        "recover.command_interrupted",
+        "'{command}' was interrupted, and this completes or undoes it. Do not continue if you have "
+        "repaired it by hand.",
+        command=command,
+    )
+    return Step(Action.FINISH_COMMAND, group, command=remedy, risks=(Risk(RiskKind.COMMAND, group, text=text),))
+
+
+def _describe(group: api.GroupView) -> str:
+    text = msg("recover.group_phase", "{group} is {phase}", group=group.name, phase=group.phase)
+    return concat(text, ": ", reason) if (reason := get_prose(group, "reason")) else text
+
+
+def _describe_serving(group: str, node: str) -> str:
+    return msg("recover.serving", "{group} is running on {node}", group=group, node=node)
+
+
+def _reason_codes(group: api.GroupView) -> dict[str, dict[str, str]]:
+    return {message.code: message.arguments for message in iter_coded_messages(get_prose(group, "reason"))}
+
+
+class _Diagnosis:
+    """The diagnosis of a cluster of which some member responds."""
+
+    def __init__(self, situation: Situation, status: api.StatusResponse, request: Request, plan: Plan) -> None:
+        self._situation, self._status, self._request, self._plan = situation, status, request, plan
+        self._views = {group.name: group for group in status.groups}
+        self._nodes = {node.name: node for node in status.nodes}
+
+    def run(self) -> None:
+        name, node, cluster = self._request.group, self._request.node, self._status.cluster
+        is_known = name in self._views or any(record.group == name for record in cluster.unfinished_commands)
+        if name and not is_known and not self._request.tried:  # A remedy can delete the group.
+            self._plan.obstacles.append(msg("placement.group_not_found", "group {group} does not exist", group=name))
+        elif node and node not in (*self._nodes, self._situation.node, *self._situation.absent):
+            self._plan.obstacles.append(msg("placement.node_not_found", "node {node} does not exist", node=node))
+        elif cluster.quorum and not cluster.heir:
+            busy = {record.group for record in cluster.unfinished_commands if self._handle_command(record)}
+            for group in self._selected_groups() if "" not in busy else ():
+                if group.name not in busy:
+                    self._diagnose_group(group)
+        else:
+            self._diagnose_without_majority()
+
+    def _stored(self, name: str) -> pb.Group:
+        return self._situation.groups.get(name) or pb.Group()
+
+    def _selected_groups(self) -> list[api.GroupView]:
+        """Return the named group and all that it needs, or else every group."""
+        names = [self._request.group] if self._request.group else list(self._views)
+        for name in names:
+            names.extend(other for other in self._stored(name).spec.needs if other not in names)
+        return [self._views[name] for name in names if name in self._views]
+
+    def _propose(self, *alternatives: Step) -> bool:
+        """Add the first step that has not been tried, and return whether there is one."""
+        untried = [step for step in alternatives if step not in self._request.tried]
+        self._plan.steps += untried[:1]
+        return bool(untried)
+
+    def _is_left_alone(self, group: api.GroupView) -> bool:
+        """Return whether an operator has taken the group out of service, and report that."""
+        if self._request.group or not (group.stopped or group.in_maintenance):
+            return False
+        self._plan.findings.append(
+            msg(
+                "recover.left_alone",
+                "{group} was stopped or is in maintenance mode; to recover it too, run 'hasys recover {group}'",
+                group=group.name,
+            )
+        )
+        return True
+
+    # ------------------------------------------------------------ with a majority
+    def _handle_command(self, record: pb.UnfinishedCommand) -> bool:
+        """Return whether an unfinished command, and no other step, decides about its group or about all groups."""
+        selected, plan = self._selected_groups(), self._plan
+        groups = [group for group in selected if record.group in (group.name, "")]
+        if self._request.group not in ("", record.group) and not groups:
+            return False
+        text = describe_record(record, has_quorum=True)
+        is_serving = bool(groups) and all(group.phase in SERVING_PHASES for group in groups)
+        # Continuing a rolling update would reboot servers. Other remedies without a group need the files of their host.
+        is_possible = record.name != _ROLLING_RECORD and (record.group or record.host == self._situation.host)
+        is_needed = not is_serving
+        if record.name.startswith(_APPLY_RECORD_PREFIX):
+            # It leaves running groups without a resource. Its files may have changed, so keep it out of an emergency.
+            is_needed = is_serving and not self._request.tried
+        if not is_needed or not is_possible or "-" in record.remedy.split():  # Its standard input is gone.
+            plan.findings.append(text)
+            return False
+        if not record.interrupted:
+            plan.waits.append(text)
+        elif not self._propose(_finish_command(record.remedy, record.command, record.group)):
+            plan.obstacles.append(text)
+            return bool(record.group)
+        return True
+
+    def _diagnose_group(self, group: api.GroupView) -> None:
+        plan = self._plan
+        if group.phase == Phase.RUNNING:
+            plan.findings.append(_describe_serving(group.name, group.active))
+            return
+        # Maintenance mode also keeps the group on a node that has died, where nobody can be working on it.
+        holder = self._nodes.get(self._stored(group.name).status.assignment.node) or api.NodeView()
+        if holder.state != "Lost" and self._is_left_alone(group):
+            return
+        plan.findings.append(_describe(group))
+        subject = (group.name, "") if group.maintenance else ("", holder.name)
+        if group.in_maintenance and holder.state != "Lost" and self._propose(Step(Action.END_MAINTENANCE, *subject)):
+            return
+        if group.phase == Phase.DEGRADED:
+            has_failure = any(resource.state == "Failed" for resource in group.resources)
+            if has_failure and not self._propose(Step(Action.RETRY, group.name, group.active)):
+                plan.obstacles.append(_describe(group))
+        elif self._stored(group.name).status.waits and holder.state == "Ready":
+            (plan.obstacles if self._stored(group.name).status.stuck else plan.waits).append(_describe(group))
+        elif group.phase in _CHANGING_PHASES:
+            plan.waits.append(_describe(group))
+        elif not self._propose_start(group):
+            plan.obstacles.append(_describe(group))
+
+    def _propose_start(self, group: api.GroupView) -> bool:
+        codes = _reason_codes(group)
+        if SITE_WAIT_CODE in codes:
+            return self._propose(Step(Action.CONFIRM_SITE, risks=nodes_off(codes[SITE_WAIT_CODE]["names"].split(", "))))
+        if RELEASE_WAIT_CODE in codes:
+            return False
+        if node := next((codes[code]["node"] for code in FENCE_WAIT_CODES if code in codes), ""):
+            if is_new := self._propose(Step(Action.CONFIRM_OFF, node=node, risks=nodes_off([node]))):
+                self._plan.expected += self._lossy_steps(group)
+            return is_new
+        accepted = list(self._accepted(group, Action.START, Action.RETRY, Action.SWITCHOVER))
+        if safe := [replace(step, node=forecast.target) for step, forecast in accepted if not forecast.loss]:
+            return self._propose(*safe)  # If all have failed, the fault is in the service, and force would not help.
+        nodes = [self._nodes[name] for name in self._candidates(group) if self._nodes[name].state != "Lost"]
+        releases = [Step(Action.UNDRAIN, node=node.name) for node in nodes if node.state == "Drained"]
+        releases += [Step(Action.END_MAINTENANCE, node=node.name) for node in nodes if node.maintenance]
+        return self._propose(*releases) or self._propose(*self._forced_steps(group), *self._lossy_steps(group))
+
+    def _candidates(self, group: api.GroupView) -> list[str]:
+        return [name for name in sorted(group.nodes) if name in self._nodes and self._request.node in ("", name)]
+
+    def _accepted(self, group: api.GroupView, *actions: Action) -> Iterator[tuple[Step, Forecast]]:
+        """Yield the operations that the leader would accept, beginning with its own choice of the node."""
+        candidates = self._candidates(group)
+        for step in (Step(action, group.name, node) for action in actions for node in ("", *candidates)):
+            if (forecast := self._situation.forecasts.get(step)) and forecast.target in candidates:
+                yield step, forecast
+
+    def _forced_steps(self, group: api.GroupView) -> Iterator[Step]:
+        for step, forecast in self._accepted(group, Action.FAILOVER):
+            if not forecast.loss and self._nodes[step.node].state == "Ready":
+                text = msg(
+                    "recover.skips_preconditions",
+                    "{group}: the checks that keep it off {node} are skipped. If they guard data, writes can be lost.",
+                    group=group.name,
+                    node=step.node,
+                )
+                yield replace(step, risks=(Risk(RiskKind.PRECONDITIONS, group.name, step.node, text),))
+
+    def _lossy_steps(self, group: api.GroupView) -> list[Step]:
+        """Return the step that starts the group from an outdated replica, unless the operator must choose."""
+        forecasts = {step.node: forecast for step, forecast in self._accepted(group, Action.FAILOVER)}
+        nodes = [name for name, forecast in forecasts.items() if forecast.loss and self._nodes[name].state == "Ready"]
+        if not nodes or any(Step(Action.FAILOVER, group.name, name) in self._request.tried for name in group.nodes):
+            return []
+        codes, assignment = _reason_codes(group), self._stored(group.name).status.assignment
+        if codes.keys() & RESTORE_CODES:  # The assignment is as old as the backup.
+            preferences = [[codes.get(NEWEST_REPLICA_CODE, {}).get("node", "")]]
+        else:
+            consistent = [name for name in nodes if not forecasts[name].is_inconsistent]
+            preferences = [consistent, [assignment.node or assignment.last_node]]
+        for preferred in preferences:
+            nodes = [name for name in nodes if name in preferred] or nodes
+        if len(nodes) > 1 or not all(forecast.loss for forecast in forecasts.values()):
+            self._plan.findings.append(
+                msg(
+                    "recover.choose_node",
+                    "to start {group} from a replica that may lack writes ({names}), run 'hasys "
+                    "recover {group} --to NODE'",
+                    group=group.name,
+                    names=", ".join(nodes),
+                )
+            )
+            return []
+        node, forecast = nodes[0], forecasts[nodes[0]]
+        extra = [inconsistent(group.name, node)] if forecast.is_inconsistent else []
+        return [Step(Action.FAILOVER, group.name, node, risks=(data_loss(group.name, node, forecast.loss), *extra))]
+
+    # ------------------------------------------------------------ without a majority
+    def _diagnose_without_majority(self) -> None:
+        situation, plan, down = self._situation, self._plan, list[api.GroupView]()
+        if situation.absent:
+            plan.findings.append(
+                msg(
+                    "recover.no_majority",
+                    "there is no majority, and these members do not respond: {names}. Starting them "
+                    "is the safest repair.",
+                    names=", ".join(situation.absent),
+                )
+            )
+        for group in self._selected_groups():
+            if node := situation.serving.get(group.name):
+                plan.findings.append(_describe_serving(group.name, node))
+            elif not (group.stopped and self._is_left_alone(group)):
+                plan.findings.append(_describe(group))
+                is_here = bool(situation.node) and group.active == situation.node
+                local = Step(Action.START if group.stopped else Action.RETRY, group.name, situation.node)
+                if not (is_here and (group.stopped or group.phase == Phase.FAILED) and self._propose(local)):
+                    down.append(group)
+        # With nothing down, the operator can only want the cluster to accept changes.
+        if not plan.steps and (down or not (self._request.group or self._request.tried)):
+            if obstacle := self._explain_no_takeover():
+                (plan.obstacles if down or not self._views else plan.findings).append(obstacle)
+            else:
+                self._propose_takeover(down)
+
+    def _explain_no_takeover(self) -> str:
+        situation = self._situation
+        if not situation.node or self._request.node not in ("", situation.node):
+            return msg(
+                "recover.run_on_server",
+                "without a majority, run 'hasys recover' as root on the server that should serve",
+            )
+        if not situation.absent:
+            return msg(
+                "recover.no_leader", "all members respond, but they have no leader; run 'hasys doctor' on each of them"
+            )
+        if situation.signs_of_life:
+            return min(situation.signs_of_life.values())
+        return "" if situation.takeover else _with_last_resort(situation.error)
+
+    def _propose_takeover(self, down: Sequence[api.GroupView]) -> None:
+        situation, plan, takeover = self._situation, self._plan, self._situation.takeover
+        assert takeover is not None
+        off, names = nodes_off(situation.absent), {group.name for group in down} - takeover.obstacles.keys()
+        plan.obstacles += [concat(g.name, ": ", takeover.obstacles[g.name]) for g in down if g.name not in names]
+        plan.findings += takeover.notes
+        if takeover.action is Action.OVERRIDE_QUORUM:
+            for group in (group for group in down if group.name in names):
+                risks = [risk for risk in takeover.risks if risk.group == group.name]
+                if not self._propose(Step(takeover.action, group.name, situation.node, risks=(*off, *risks))):
+                    is_starting = group.active == situation.node and group.phase != Phase.FAILED
+                    (plan.waits if is_starting else plan.obstacles).append(_describe(group))
+            return
+        # The step concerns every group. Only a lone node can leave an outdated one blocked.
+        is_site = takeover.action is Action.TAKE_OVER_SITE
+        risks = [risk for risk in takeover.risks if is_site or risk.group in names or not risk.needs_accept_loss]
+        if not self._propose(Step(takeover.action, node=situation.node, risks=(*off, *risks))):
+            plan.obstacles.append(_with_last_resort(msg("recover.still_no_majority", "there is still no majority")))

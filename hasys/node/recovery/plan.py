@@ -1,0 +1,237 @@
+"""The input and the result of the diagnosis of ``hasys recover``. The values of the enums appear in its JSON."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from hasys.model.coded_messages import msg
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+
+class Action(StrEnum):
+    """A mechanism that can bring a service back."""
+
+    START_HASYS = "StartHasys"
+    FINISH_COMMAND = "FinishCommand"
+    END_MAINTENANCE = "EndMaintenance"
+    UNDRAIN = "Undrain"
+    START = "Start"
+    RETRY = "Retry"
+    SWITCHOVER = "Switchover"
+    CONFIRM_SITE = "ConfirmSite"
+    CONFIRM_OFF = "FenceConfirm"
+    FAILOVER = "Failover"
+    CONTINUE_ALONE = "ContinueAlone"
+    TAKE_OVER_SITE = "TakeOverSite"
+    OVERRIDE_QUORUM = "OverrideQuorum"
+
+
+class RiskKind(StrEnum):
+    """What the operator must confirm."""
+
+    NODE_OFF = "NodeOff"
+    UNKNOWN_LOSS = "UnknownLoss"
+    """An absent node may have continued without this replica."""
+    DATA_LOSS = "DataLoss"
+    """The replica is known to be outdated or modified."""
+    INCONSISTENT = "Inconsistent"
+    PRECONDITIONS = "Preconditions"
+    COMMAND = "Remedy"
+
+
+@dataclass(frozen=True, slots=True)
+class Risk:
+    """A condition or a cost of a step. A confirmation covers all equal risks, whatever their wording."""
+
+    kind: RiskKind
+    group: str = ""
+    node: str = ""
+    text: str = field(default="", compare=False)
+
+    @property
+    def needs_accept_loss(self) -> bool:
+        """Whether ``--yes`` is not enough. A precondition usually guards data that hasys does not replicate."""
+        return self.kind in (RiskKind.DATA_LOSS, RiskKind.INCONSISTENT, RiskKind.PRECONDITIONS)
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One use of a mechanism."""
+
+    action: Action
+    group: str = ""
+    node: str = ""
+    command: str = ""
+    """The remedy of an unfinished command."""
+    risks: tuple[Risk, ...] = field(default=(), compare=False)
+
+    def has_risk(self, kind: RiskKind) -> bool:
+        return any(risk.kind is kind for risk in self.risks)
+
+
+@dataclass(slots=True)
+class Plan:
+    """The result of a diagnosis."""
+
+    findings: list[str] = field(default_factory=list)
+    steps: list[Step] = field(default_factory=list)
+    """The steps that can run now."""
+    expected: list[Step] = field(default_factory=list)
+    """The steps that will probably follow, so that one question can cover them too."""
+    obstacles: list[str] = field(default_factory=list)
+    """The problems that no step solves."""
+    waits: list[str] = field(default_factory=list)
+    """The changes that are in progress."""
+
+    @property
+    def risks(self) -> list[Risk]:
+        return list(dict.fromkeys(risk for step in (*self.steps, *self.expected) for risk in step.risks))
+
+    @property
+    def fingerprint(self) -> str:
+        """A text that changes with anything that a confirmation covers."""
+        risks = sorted((risk.kind.value, risk.group, risk.node) for risk in self.risks)
+        steps = [(step.action.value, step.group, step.node, step.command) for step in self.steps]
+        return hashlib.sha256(repr((steps, risks)).encode()).hexdigest()[:16]
+
+
+@dataclass(frozen=True, slots=True)
+class Forecast:
+    """The leader's prediction for an operation that it would accept."""
+
+    target: str
+    loss: str = ""
+    """Why the target lacks acknowledged writes, or ""."""
+    is_inconsistent: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Takeover:
+    """The mechanism with which this node can serve without a majority."""
+
+    action: Action
+    risks: Sequence[Risk] = ()
+    """What starting each group here can lose."""
+    obstacles: Mapping[str, str] = field(default_factory=dict)
+    """For each group that cannot start here, the reason."""
+    notes: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """The state of the cluster and of the machine on which the command runs."""
+
+    status: api.StatusResponse | None = None
+    error: str = ""
+    """Why there is no status, or no takeover."""
+    groups: Mapping[str, pb.Group] = field(default_factory=dict)
+    forecasts: Mapping[Step, Forecast] = field(default_factory=dict)
+    host: str = ""
+    node: str = ""
+    """The member on this machine, if there is one and the user is root."""
+    stopped_roles: Sequence[str] = ()
+    """The processes of that member that systemd could start."""
+    restore_remedy: str = ""
+    absent: Sequence[str] = ()
+    """Without a majority, the members that do not respond."""
+    serving: Mapping[str, str] = field(default_factory=dict)
+    """Without a majority, the node on which each group is known to serve."""
+    signs_of_life: Mapping[str, str] = field(default_factory=dict)
+    """For each group, any evidence that an absent member still runs it."""
+    takeover: Takeover | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What the operator has asked for, and what has been tried."""
+
+    group: str = ""
+    node: str = ""
+    tried: Collection[Step] = ()
+
+
+def nodes_off(nodes: Iterable[str]) -> tuple[Risk, ...]:
+    return tuple(Risk(RiskKind.NODE_OFF, node=node) for node in nodes)
+
+
+def unknown_loss(group: str, node: str) -> Risk:
+    text = msg(
+        "recover.unknown_loss",
+        "{group}: the replica on {node} was in sync at the last contact. If another node continued alone after that, "
+        "its writes will be missing.",
+        group=group,
+        node=node,
+    )
+    return Risk(RiskKind.UNKNOWN_LOSS, group, node, text)
+
+
+def data_loss(group: str, node: str, cause: str = "") -> Risk:
+    text = msg(
+        "recover.data_loss",
+        "{group}: acknowledged writes that {node} lacks WILL BE LOST ({cause}). If you can, start the node that has "
+        "them instead.",
+        group=group,
+        node=node,
+        cause=cause or msg("recover.not_in_sync", "its replica was not in sync"),
+    )
+    return Risk(RiskKind.DATA_LOSS, group, node, text)
+
+
+def inconsistent(group: str, node: str) -> Risk:
+    text = msg(
+        "recover.inconsistent",
+        "{group}: the replica on {node} is a mix of old and new files, from which the service may not start.",
+        group=group,
+        node=node,
+    )
+    return Risk(RiskKind.INCONSISTENT, group, node, text)
+
+
+def describe_risks(risks: Sequence[Risk]) -> list[str]:
+    """Return the warnings that precede the question."""
+    lines = [risk.text for risk in risks if risk.text]
+    if names := ", ".join(risk.node for risk in risks if risk.kind is RiskKind.NODE_OFF):
+        warning = msg(
+            "recover.nodes_off",
+            "Check that these machines are powered off, and stay off until their network works: {names}. "
+            "A failed ping is no proof. If one "
+            "of them runs without "
+            "contact to the others, two nodes can serve, and the writes of one will be lost.",
+            names=names,
+        )
+        lines.insert(0, warning)
+    return lines
+
+
+def describe_step(step: Step) -> str:
+    group, node = step.group, step.node
+    return {
+        Action.START_HASYS: msg("recover.step_start_hasys", "start hasys on {node}", node=node),
+        Action.FINISH_COMMAND: msg("recover.step_finish", "run: {command}", command=step.command),
+        Action.END_MAINTENANCE: msg(
+            "recover.step_maintenance", "end the maintenance mode of {name}", name=group or node
+        ),
+        Action.UNDRAIN: msg("recover.step_undrain", "let the drained node {node} run groups again", node=node),
+        Action.START: msg("recover.step_start", "start {group} on {node}", group=group, node=node),
+        Action.RETRY: msg("recover.step_retry", "retry {group} on {node}", group=group, node=node),
+        Action.SWITCHOVER: msg("recover.step_switchover", "move {group} to {node}", group=group, node=node),
+        Action.CONFIRM_SITE: msg("recover.step_confirm_site", "stop waiting for the other sites"),
+        Action.CONFIRM_OFF: msg("recover.step_confirm_off", "treat {node} as powered off", node=node),
+        Action.FAILOVER: msg("recover.step_failover", "force {group} to {node}", group=group, node=node),
+        Action.CONTINUE_ALONE: msg(
+            "recover.step_continue_alone",
+            "let {node} run all its groups and accept changes alone; the other members rejoin when they return",
+            node=node,
+        ),
+        Action.TAKE_OVER_SITE: msg("recover.step_take_over", "let the site of {node} take over all groups", node=node),
+        Action.OVERRIDE_QUORUM: msg(
+            "recover.step_override",
+            "run {group} on {node} without a majority, until the next reboot",
+            group=group,
+            node=node,
+        ),
+    }[step.action]

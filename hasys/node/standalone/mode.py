@@ -1,0 +1,216 @@
+"""Enter and leave standalone mode. Both can be repeated after an interruption. The functions block.
+
+The marker file exists for as long as any unit of a group does, and keeps hasys from starting. systemd and hasys
+therefore never run the same group, whenever the machine loses power.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from graphlib import TopologicalSorter
+
+from hasys.api.schema.adoption_records import adoption_phase
+from hasys.api.schema.kinds import unwrap_resource
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, Refused
+from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name
+from hasys.node.recovery import addresses
+from hasys.node.standalone import database, shutdown, units
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.resources.config_file.content_encoding import to_file_bytes
+from hasys.resources.config_file.driver import desired_ownership
+from hasys.resources.config_file.managed_file import ManagedFile, SyncAction, choose_sync_action, digest
+from hasys.resources.postgresql.local_instance_discovery import find_cluster
+from hasys.util import commands, dataclass_json, systemd
+from hasys.util.files import PUBLIC_MODE, replace_file, sync_directory
+from hasys.util.role_lock import RoleLock
+from hasys.v1 import objects_pb2 as pb
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """The content of the marker file. The field names are its JSON keys."""
+
+    groups: tuple[str, ...] = ()
+    units: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    """The paths of the units and drop-ins, relative to the unit directory."""
+    databases: tuple[str, ...] = ()
+    is_prepared: bool = False
+    """Whether the data and the units are ready, so that the services may be running."""
+
+
+@dataclass(frozen=True, slots=True)
+class StandalonePlan:
+    """What would run in standalone mode."""
+
+    groups: Sequence[pb.Group]
+    resources: Sequence[pb.Object]
+    unit_set: units.UnitSet
+
+
+def read_record(config: NodeConfig) -> Record | None:
+    """Return the record, or None if the node is not in standalone mode."""
+    try:
+        record: Record = dataclass_json.decode(Record, config.standalone_marker.read_bytes())
+    except FileNotFoundError:
+        return None
+    except dataclass_json.DecodeError as error:
+        raise Refused(f"{config.standalone_marker}: {error}") from None
+    return record
+
+
+def plan_standalone(config: NodeConfig, also: Sequence[str] = ()) -> StandalonePlan:
+    """Plan for the groups of this node that are not stopped, and those in ``also``. Raises ``Refused``."""
+    if not systemd.is_running() or RoleLock(config.run_dir, "supervisor").is_held():
+        raise Refused(
+            msg(
+                "standalone.needs_systemd", "standalone mode requires systemd, and 'hasys node run' must not be running"
+            )
+        )
+    objects = persistent_object_cache.read_objects(config)
+    groups = {o.group.metadata.name: o.group for o in objects if _can_run(o.group, config.name)}
+    if unknown := [name for name in also if name not in groups]:
+        raise Refused(
+            msg("standalone.unknown_group", "{node} has no group {group}", node=config.name, group=unknown[0])
+        )
+    result, chosen, resources = units.UnitSet(), list[pb.Group](), list[pb.Object]()
+    for name in TopologicalSorter({name: group.spec.needs for name, group in groups.items()}).static_order():
+        if (group := groups.get(name)) is None:
+            continue
+        members = [o for o in objects if (item := unwrap_resource(o)) is not None and item.metadata.group == name]
+        if obstacle := _find_obstacle(group, members, is_named=name in also):
+            result.omissions.append(
+                msg("standalone.group_omitted", "{group} will not run: {reason}", group=name, reason=obstacle)
+            )
+            continue
+        units.render_group(result, config.cluster, config.name, group, members, _render_database)
+        chosen.append(group)
+        resources += members
+    if not chosen:
+        nothing = msg(
+            "standalone.no_groups",
+            "{path} has no group that can run on {node}",
+            path=config.object_cache_file,
+            node=config.name,
+        )
+        raise Refused(next(iter(result.omissions), nothing))
+    return StandalonePlan(chosen, resources, result)
+
+
+def _can_run(group: pb.Group, node: str) -> bool:
+    is_managed = (phase := adoption_phase(group)) is None or phase.is_managed
+    is_own = not group.metadata.owner and not group.metadata.HasField("deleting")
+    return is_managed and is_own and any(entry.name == node for entry in group.spec.nodes)
+
+
+def _find_obstacle(group: pb.Group, members: Sequence[pb.Object], *, is_named: bool) -> str:
+    if group.status.assignment.stopped and not is_named:
+        return msg("standalone.group_stopped", "it was stopped; name it in the command to start it too")
+    try:
+        for item in (obj.postgresql for obj in members if obj.HasField("postgresql")):
+            database.check_usable(find_cluster(item.spec.cluster), group.status.copies[item.metadata.name].system)
+    except HasysError as error:
+        return str(error)
+    return ""
+
+
+def _render_database(resource: pb.PostgreSQL) -> Sequence[str]:
+    return database.render_service(find_cluster(resource.spec.cluster), has_backups=resource.spec.HasField("backup"))
+
+
+def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
+    """Stop hasys for good, and prepare the data and the units. Call :func:`start` next."""
+    previous = read_record(config) or Record()
+    _stop_units(previous)
+    databases = [obj.postgresql for obj in plan.resources if obj.HasField("postgresql")]
+    record = Record(
+        groups=tuple(plan.unit_set.units),
+        units=tuple(unit for names in plan.unit_set.units.values() for unit in names),
+        files=tuple(dict.fromkeys((*previous.files, *plan.unit_set.files))),
+        databases=tuple(dict.fromkeys((*previous.databases, *(item.spec.cluster for item in databases)))),
+    )
+    for unit in shutdown.list_node_units(config):
+        drop_in = systemd.UNIT_DIR / f"{unit}.d" / units.DROP_IN_NAME
+        systemd.block_start(drop_in, units.HEADER, marker=str(config.standalone_marker).replace("%", "%%"))
+    replace_file(config.standalone_marker, dataclass_json.encode(record))
+    systemd.reload()
+    shutdown.shut_down(config, persistent_object_cache.read_objects(config))
+    # A database can have changed its timeline until hasys stopped.
+    files = plan_standalone(config, record.groups).unit_set.files
+    groups = {group.metadata.name: group for group in plan.groups}
+    for item in databases:
+        highest = groups[item.metadata.group].status.copies[item.metadata.name].number
+        database.open_for_writing(find_cluster(item.spec.cluster), highest)
+    for obj in plan.resources:
+        if obj.config_file.spec.content:
+            _write_config_file(obj.config_file.spec)
+    for name, text in plan.unit_set.files.items():
+        (path := systemd.UNIT_DIR / name).parent.mkdir(mode=0o755, exist_ok=True)
+        replace_file(
+            path, files.get(name, text).encode(), 0o600 if path.name == units.ENVIRONMENT_NAME else PUBLIC_MODE
+        )
+    replace_file(config.standalone_marker, dataclass_json.encode(record := replace(record, is_prepared=True)))
+    return record
+
+
+def _write_config_file(spec: pb.ConfigFileSpec) -> None:
+    file, content = ManagedFile(spec.path), to_file_bytes(spec.content, spec.encoding)
+    current = file.read()
+    action = choose_sync_action(current.digest, current.written_digest, digest(content))
+    # A missing directory is on a disk of the group, which has the file already.
+    if action in (SyncAction.WRITE, SyncAction.BACK_UP_AND_WRITE) and file.path.parent.is_dir():
+        file.write(content, desired_ownership(spec), keep_backup=current.content is not None)
+
+
+def start(config: NodeConfig, record: Record) -> None:
+    """Enable and start the units, and announce the addresses. Raise ``Refused`` naming the units that have failed."""
+    if not record.units:
+        return
+    systemd.control("enable", "--", *record.units)
+    sync_directory(systemd.UNIT_DIR / "multi-user.target.wants")
+    systemd.control("start", "--", *record.units, check=False, timeout=commands.NO_TIMEOUT)
+    addresses.announce(persistent_object_cache.read_objects(config), config.name)
+    if failed := [unit for unit in record.units if not systemd.is_active(unit)]:
+        raise Refused(
+            msg(
+                "standalone.units_failed",
+                "these units did not start: {names}; see 'journalctl -u {unit}', fix the cause, and repeat the command",
+                names=", ".join(failed),
+                unit=failed[0],
+            )
+        )
+
+
+def leave(config: NodeConfig, record: Record) -> None:
+    """Stop and remove the units, and start hasys. No group runs until hasys has a majority or a lease."""
+    if not is_service_installed(config):
+        raise Refused(
+            msg("standalone.not_installed", "first run 'hasys install --config {path} --apply'", path=config.path)
+        )
+    clusters = [find_cluster(name) for name in record.databases]
+    replace_file(config.standalone_marker, dataclass_json.encode(replace(record, is_prepared=False)))
+    _stop_units(record)
+    for cluster in clusters:
+        database.close(cluster)
+    for name in record.files:
+        systemd.remove_drop_in(systemd.UNIT_DIR / name)
+    sync_directory(systemd.UNIT_DIR)
+    config.standalone_marker.unlink()
+    sync_directory(config.standalone_marker.parent)
+    for unit in shutdown.list_node_units(config):
+        systemd.remove_drop_in(systemd.UNIT_DIR / f"{unit}.d" / units.DROP_IN_NAME)
+    systemd.enable_and_start(node_unit_name(config))
+
+
+def _stop_units(record: Record) -> None:
+    if not (present := [unit for unit in record.units if (systemd.UNIT_DIR / unit).exists()]):
+        return
+    systemd.control("disable", "--", *present)
+    # systemctl waits only for the units that it is given.
+    suffix = f".d/{units.DROP_IN_NAME}"
+    services = [name.removesuffix(suffix) for name in record.files if name.endswith(suffix)]
+    systemd.control("stop", "--", *present, *filter(systemd.is_active, services), timeout=commands.NO_TIMEOUT)
+    systemd.control("reset-failed", "--", *present, check=False)

@@ -1,0 +1,179 @@
+"""``hasys recover`` on the last server, with a replicated directory and a PostgreSQL database, as clients see it."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from hasys.lab import database
+from hasys.lab.shell import until
+from tests.support.lab import booted, replicated_directory
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Cluster
+from tests.support.lab.remote_site import REMOTE_VIP
+from tests.support.lab.site_operations import lose_primary_site
+from tests.support.messages import has_message
+
+pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(340)]
+
+DATABASE_VIP = "10.77.0.101"
+UNIT = "[Service]\nExecStart=/bin/sh -c 'test -w /srv && exec sleep 9999'\n"
+UNIT_MANIFEST = """---
+apiVersion: hasys/v1
+kind: SystemdUnit
+metadata: {name: helper, group: shop}
+spec: {unit: helper.service, after: [data]}
+"""
+
+
+class Services:
+    """The groups shop and db on n1, each with a client that writes."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster, lab, first = cluster, cluster.lab, cluster.machine("n1")
+        replicated_directory.mount_node_disks(cluster)
+        for name in cluster.nodes:
+            cluster.machine(name).run("tee", "/etc/systemd/system/helper.service", feed=UNIT)
+            database.install(cluster.machine(name), starts=name == "n1")
+        lab.sync_disks()
+        cluster.wait_ready(60)
+        cluster.apply(replicated_directory.manifest(exclude=["local"]) + UNIT_MANIFEST)
+        options = ("--address", f"{DATABASE_VIP}/24", "--out", str(lab.record.data / "db.yaml"), "--apply")
+        first.run("env", f"HOME={first.disk}", *cluster.command("new", "postgresql", *options), timeout=120)
+        (passwords := lab.record.data / "pgpass").touch(mode=0o600)
+        passwords.write_bytes((first.disk / ".pgpass").read_bytes())
+        self.wait_for_standby("n2")
+        self.rows = database.Writer(lab, DATABASE_VIP, passwords)
+        self.files = replicated_directory.DirectoryWorkload(cluster, lab.record.data / "answered")
+        self.files.start_client()
+        self.check_served("n1")
+
+    def wait_for_standby(self, node: str) -> None:
+        self.cluster.wait_now(
+            lambda status: [group["nodes"].get(node) for group in status["groups"]] == ["Standby"] * 2,
+            90,
+            f"{node} to be the Standby",
+        )
+
+    def check_served(self, node: str) -> None:
+        """Wait for new acknowledgments, and check that no earlier one was lost."""
+        files, rows = len(self.files.acknowledged()), len(self.rows.confirmed())
+        until(lambda: len(self.files.acknowledged()) > files + 10, 40, "writes to the directory")
+        until(lambda: len(self.rows.confirmed()) > rows + 10, 40, "commits")
+        assert (self.files.missing(node), self.rows.lost()) == (set(), 0)
+        assert self.cluster.machine(node).run("systemctl", "is-active", "helper").strip() == "active"
+
+    def run(self, node: str, command: str, status: int = 0) -> str:
+        argv = self.cluster.machine(node).command(*self.cluster.command(*command.split()))
+        result = subprocess.run(
+            argv, capture_output=True, text=True, timeout=120, check=False, stdin=subprocess.DEVNULL
+        )
+        print(f"{node}# hasys {command}\n{result.stdout}{result.stderr}")
+        assert result.returncode == status
+        return result.stdout + result.stderr
+
+    def leave_only(self, node: str) -> list[str]:
+        """Power off the other members, the witness first, and return them."""
+        others = sorted(set(self.cluster.members) - {node}, reverse=True)
+        for name in others:
+            self.cluster.lab.power_off(name)
+        return others
+
+    def check_rejoin(self, others: list[str]) -> None:
+        for name in others:
+            self.cluster.lab.power_on(name)
+        self.wait_for_standby(others[-1])
+        for group in ("shop", "db"):
+            self.cluster.hasys("switchover", group, "--yes", timeout=90)
+        self.check_served(others[-1])
+
+
+@contextmanager
+def running_services(witness: str | None) -> Iterator[Services]:
+    if not database.version():
+        pytest.skip("PostgreSQL is not installed")
+    with lab_or_skip() as lab:
+        lab.record.data.chmod(0o711)
+        cluster = Cluster(lab, witness=witness, profile="wan")
+        booted.start(cluster)
+        yield Services(cluster)
+
+
+@pytest.mark.parametrize("witness", ["w", None], ids=["witness", "pair"])
+def test_last_server_serves_after_one_confirmation(witness: str | None) -> None:
+    with running_services(witness) as services:
+        assert has_message(services.run("n2", "recover"), "recover.nothing_to_do")
+        others = services.leave_only("n2")
+        services.cluster.machine("n2").run("systemctl", "stop", "hasys-demo-n2-agent")
+        assert has_message(services.run("n2", "recover", 1), "recover.not_confirmed")
+        output = services.run("n2", "recover --yes")
+        assert has_message(output, "recover.nodes_off", names=", ".join(sorted(others)))
+        assert has_message(output, "recover.unknown_loss", group="db")
+        services.check_served("n2")
+        services.check_rejoin(others)
+
+
+@pytest.mark.parametrize(("witness", "node"), [("w", "n2"), (None, "n1")], ids=["standby", "active"])
+def test_standalone_mode_survives_a_power_loss_and_is_undone(witness: str | None, node: str) -> None:
+    with running_services(witness) as services:
+        lab, machine = services.cluster.lab, services.cluster.machine(node)
+        assert has_message(services.run(node, "recover --standalone --yes", 1), "standalone.servers_respond")
+        others = services.leave_only(node)
+        services.run(node, "recover --standalone --yes")
+        for has_rebooted in (False, True):
+            if has_rebooted:
+                lab.power_off(node)
+                lab.power_on(node)
+            services.check_served(node)
+            assert " -m hasys" not in machine.run("ps", "-eo", "args")
+            assert "hasys" not in machine.run("nft", "list", "tables")
+        assert has_message(services.run(node, "status", 3), "standalone.active")
+        services.run(node, f"support {lab.record.data}/help.tar.gz")
+        with tarfile.open(lab.record.data / "help.tar.gz") as archive:
+            assert f"help/{node}/local/standalone.json" in archive.getnames()
+
+        services.run(node, "recover --standalone --undo --yes")
+        services.check_served(node)
+        assert not machine.run("find", "/etc/systemd", "-name", "*standalone*")
+        services.check_rejoin(others)
+
+
+def test_standalone_writes_are_quarantined_if_the_other_server_has_served() -> None:
+    with running_services("w") as services:
+        cluster, others = services.cluster, services.leave_only("n1")
+        services.run("n1", "recover --standalone --yes")
+        services.check_served("n1")
+        cluster.machine("n1").run("systemctl", "stop", "standalone-*", timeout=60)
+        for name in others:
+            cluster.lab.power_on(name)
+        for group in ("shop", "db"):
+            cluster.wait_running(group, "n2", timeout=90)
+        cluster.machine("n1").run("sh", "-c", "! systemctl start standalone-demo.shop.shop-ip.service")
+        assert has_message(services.run("n1", "recover --standalone --undo --yes", 1), "standalone.others_win")
+        services.run("n1", "recover --standalone --undo --yes --accept-loss")
+        services.wait_for_standby("n1")
+        listing = services.run("n1", f"quarantine list -o json --config {cluster.folder}/n1/node.yaml")
+        assert {entry["group"] for entry in json.loads(listing)} == {"shop", "db"}
+
+
+def test_remote_site_takes_over() -> None:
+    with lab_or_skip() as lab:
+        cluster, watch = lose_primary_site(lab)
+        output = cluster.machine("dr1").run(*cluster.command("recover", "--yes"), timeout=120)
+        assert has_message(output, "recover.step_take_over", node="dr1")
+        until(lambda: watch.holders(REMOTE_VIP) == ["dr1"], 10, "dr1 to hold its address")
+
+
+def test_peer_that_serves_behind_a_firewall_prevents_a_takeover() -> None:
+    with replicated_directory.directory_workload("safe") as shop:
+        standby = "n2" if (active := shop.wait_in_sync()) == "n1" else "n1"
+        for chain, side in (("input", "saddr"), ("output", "daddr")):
+            rule = f"type filter hook {chain} priority 0; ip {side} {shop.machine(active).address()} drop"
+            shop.machine(standby).run("nft", f"table ip cut {{ chain {chain} {{ {rule}; }}; }}")
+        result = shop.cluster.on_node(standby, "recover", "--yes", "--accept-loss")
+        assert (result.returncode, has_message(result.stderr, "recover.address_answers")) == (1, True), result

@@ -1,0 +1,215 @@
+"""The choice of a recovery step, and the rules for its confirmation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from hasys.api.schema.prose_fields import set_prose
+from hasys.cli.commands.recover import observation
+from hasys.cli.commands.recover.command import command_lines
+from hasys.model.coded_messages import CodedText
+from hasys.model.errors import Refused, TimedOut
+from hasys.node.recovery import diagnosis
+from hasys.node.recovery.plan import Action, Forecast, Plan, Request, Situation, Step, Takeover, data_loss, unknown_loss
+from hasys.node.recovery.procedure import Recovery
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import pattern
+
+
+def reason(code: str, **arguments: str) -> str:
+    return CodedText(code, [("", "because "), *arguments.items()])
+
+
+def cluster(
+    phase: str,
+    accepted: str = "",
+    *,
+    n1: str = "Ready",
+    n2: str = "Ready",
+    why: str = "",
+    record: Any = None,
+    **view: Any,
+) -> Situation:
+    """Return a cluster with a majority, whose group web was last assigned to n1.
+
+    ``accepted`` lists forecasts such as ``Failover:n2``. The suffix ``!`` means a loss, and ``!!`` also a mixture.
+    """
+    status = api.StatusResponse(nodes=[{"name": "n1", "state": n1}, {"name": "n2", "state": n2}])
+    status.cluster.quorum = True
+    if record is not None:
+        fields = {"group": "web", "remedy": "hasys unprotect web", "interrupted": True, "host": "here", **record}
+        status.cluster.unfinished_commands.add(**fields)
+    set_prose(status.groups.add(name="web", phase=phase, nodes={"n1": "", "n2": ""}, **view), reason=why)
+    forecasts = {}
+    for entry in accepted.split():
+        action, node = entry.rstrip("!").split(":")
+        forecasts[Step(Action(action), "web", node)] = Forecast(node, "behind" * ("!" in entry), "!!" in entry)
+    stored = pb.Group(status={"assignment": {"node": "" if view.get("stopped") else "n1"}})
+    return Situation(status, groups={"web": stored}, forecasts=forecasts, host="here")
+
+
+def alone(action: Action = Action.CONTINUE_ALONE, loss: Any = None, view: Any = None, **changes: Any) -> Situation:
+    """Return the situation of n2 without a majority."""
+    status = api.StatusResponse(groups=[{"name": "web", "phase": "Blocked", **(view or {})}])
+    takeover = Takeover(action, [loss("web", "n2")] if loss else [])
+    return replace(Situation(status, node="n2", absent=["n1"], takeover=takeover), **changes)
+
+
+def summarize(plan: Plan) -> str:
+    steps = (
+        " ".join(filter(None, (s.action, s.node, *(r.kind for r in s.risks)))) for s in (*plan.steps, *plan.expected)
+    )
+    return ", ".join(steps) or ("wait" if plan.waits else "stuck" if plan.obstacles else "nothing")
+
+
+ALL, WEB, TO_N2 = Request(), Request("web"), Request("web", "n2")
+RETRIED = Request(tried=[Step(Action.RETRY, "web", "n1")])
+MAY_HOLD = reason("placement.lost_holder", node="n1")
+BOTH_LOSE = "Failover:n1! Failover:n2!"
+CASES = {
+    "running": (cluster("Running", "Switchover:n2"), TO_N2, "nothing"),
+    "degraded": (cluster("Degraded", "Switchover:n2"), ALL, "nothing"),
+    "optional resource failed": (cluster("Degraded", active="n1", resources=[{"state": "Failed"}]), ALL, "Retry n1"),
+    "starting": (cluster("Starting", "Switchover:n2"), ALL, "wait"),
+    "unknown group": (cluster("Running"), Request("other"), "stuck"),
+    "unknown node": (cluster("Running"), Request(node="n9"), "stuck"),
+    "stopped": (cluster("Stopped", "Start:n1", stopped=True), ALL, "nothing"),
+    "stopped and named": (cluster("Stopped", "Start:n1 Start:n2", stopped=True), TO_N2, "Start n2"),
+    "maintenance": (cluster("Degraded", in_maintenance=True), ALL, "nothing"),
+    "maintenance and named": (cluster("Degraded", in_maintenance=True), WEB, "EndMaintenance n1"),
+    "died in maintenance": (cluster("Blocked", "Switchover:n2", n1="Lost", in_maintenance=True), ALL, "Switchover n2"),
+    "failed": (cluster("Failed", "Retry:n1 Switchover:n2"), ALL, "Retry n1"),
+    "failed again": (cluster("Failed", "Retry:n1 Switchover:n2"), RETRIED, "Switchover n2"),
+    "a broken program costs no data": (cluster("Failed", "Retry:n1 Failover:n2!"), RETRIED, "stuck"),
+    "drained node has the data": (cluster("Stopped", "Failover:n2!", n1="Drained"), ALL, "Undrain n1"),
+    "precondition": (cluster("Blocked", "Failover:n2", n1="Lost"), ALL, "Failover n2 Preconditions"),
+    "outdated": (cluster("Blocked", "Failover:n2!", n1="Lost"), ALL, "Failover n2 DataLoss"),
+    "asynchronous": (cluster("Blocked", "Switchover:n2! Failover:n2!", n1="Lost"), ALL, "Failover n2 DataLoss"),
+    "inconsistent": (cluster("Blocked", "Failover:n2!!", n1="Lost"), ALL, "Failover n2 DataLoss Inconsistent"),
+    "unready node has the data": (cluster("Blocked", "Failover:n1 Failover:n2!", n1="NotReady"), ALL, "stuck"),
+    "operator gives it up": (
+        cluster("Blocked", "Failover:n1 Failover:n2!", n1="NotReady"),
+        TO_N2,
+        "Failover n2 DataLoss",
+    ),
+    "both modified": (cluster("Blocked", BOTH_LOSE), ALL, "Failover n1 DataLoss"),
+    "no second loss": (
+        cluster("Blocked", "Failover:n2!"),
+        Request(tried=[Step(Action.FAILOVER, "web", "n1")]),
+        "stuck",
+    ),
+    "restored": (
+        cluster("Blocked", BOTH_LOSE, why=reason(diagnosis.NEWEST_REPLICA_CODE, node="n2")),
+        ALL,
+        "Failover n2 DataLoss",
+    ),
+    "restored, newest unknown": (cluster("Blocked", BOTH_LOSE, why=reason(diagnosis.RESTORE_CODES[2])), ALL, "stuck"),
+    "may still hold": (cluster("Blocked", "Switchover:n2", n1="Lost", why=MAY_HOLD), ALL, "FenceConfirm n1 NodeOff"),
+    "may hold newer data": (
+        cluster("Blocked", "Failover:n2!", n1="Lost", why=MAY_HOLD),
+        ALL,
+        "FenceConfirm n1 NodeOff, Failover n2 DataLoss",
+    ),
+    "not released": (cluster("Blocked", "Failover:n2", why=reason(diagnosis.RELEASE_WAIT_CODE)), ALL, "stuck"),
+    "other site silent": (
+        cluster("Blocked", why=reason(diagnosis.SITE_WAIT_CODE, names="dr")),
+        ALL,
+        "ConfirmSite NodeOff",
+    ),
+    "two sites": (Situation(api.StatusResponse(cluster={"quorum": True, "rival": "dr"})), ALL, "stuck"),
+    "interrupted": (cluster("Stopped", "Start:n1", stopped=True, record={}), WEB, "FinishCommand Remedy"),
+    "command still runs": (cluster("Stopped", "Start:n1", record={"interrupted": False}), WEB, "wait"),
+    "interrupted, but serving": (cluster("Running", record={}), ALL, "nothing"),
+    "interrupted elsewhere": (cluster("Failed", "Retry:n1", record={"group": "", "host": "pc"}), ALL, "Retry n1"),
+    "hasys is stopped": (Situation(node="n2", stopped_roles=["store"]), ALL, "StartHasys n2"),
+    "stopped and alone": (alone(stopped_roles=["guard"]), ALL, "StartHasys n2 NodeOff"),
+    "interrupted restore": (
+        alone(stopped_roles=["store"], restore_remedy="hasys restore"),
+        ALL,
+        "FinishCommand Remedy",
+    ),
+    "no store": (Situation(error="no answer"), ALL, "stuck"),
+    "alone": (alone(), ALL, "ContinueAlone n2 NodeOff"),
+    "alone with data": (alone(loss=unknown_loss), ALL, "ContinueAlone n2 NodeOff UnknownLoss"),
+    "alone and outdated": (alone(loss=data_loss), ALL, "ContinueAlone n2 NodeOff DataLoss"),
+    "alone, outdated, stopped": (alone(loss=data_loss, view={"stopped": True}), ALL, "ContinueAlone n2 NodeOff"),
+    "alone and serving": (alone(serving={"web": "n2"}), WEB, "nothing"),
+    "alone, to accept changes": (alone(serving={"web": "n2"}), ALL, "ContinueAlone n2 NodeOff"),
+    "alone and failed": (alone(view={"phase": "Failed", "active": "n2"}), ALL, "Retry n2"),
+    "address answers": (alone(signs_of_life={"web": "answers"}), ALL, "stuck"),
+    "workstation": (alone(node=""), ALL, "stuck"),
+    "another target": (alone(), Request(node="n1"), "stuck"),
+    "election": (alone(absent=[]), ALL, "stuck"),
+    "DR site": (alone(Action.TAKE_OVER_SITE, data_loss), ALL, "TakeOverSite n2 NodeOff DataLoss"),
+    "override": (alone(Action.OVERRIDE_QUORUM, unknown_loss), ALL, "OverrideQuorum n2 NodeOff UnknownLoss"),
+    "no override": (alone(takeover=Takeover(Action.OVERRIDE_QUORUM, obstacles={"web": "database"})), ALL, "stuck"),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_safest_step_is_chosen(name: str) -> None:
+    situation, request, expected = CASES[name]
+    assert summarize(diagnosis.diagnose(situation, request)) == expected
+
+
+def test_messages_on_which_decisions_depend_have_their_arguments() -> None:
+    expected = {
+        **{code: {"node": "x"} for code in (*diagnosis.FENCE_WAIT_CODES, diagnosis.NEWEST_REPLICA_CODE)},
+        **{
+            code: {}
+            for code in (*diagnosis.RESTORE_CODES[1:], diagnosis.RELEASE_WAIT_CODE, observation.ASYNCHRONOUS_CODE)
+        },
+        **{code: {} for code in observation.OTHERS_ALIVE_CODES},
+        diagnosis.SITE_WAIT_CODE: {"names": "x"},
+        observation.LOSS_CODE: {"reason": "x"},
+    }
+    assert all(pattern(code, **arguments) for code, arguments in expected.items())
+
+
+def test_remedy_is_split_without_a_shell() -> None:
+    step = Step(Action.FINISH_COMMAND, command="hasys start a; hasys postgresql restore db --name 'x; #$(y)'")
+    assert command_lines(step) == [["start", "a"], ["postgresql", "restore", "db", "--name", "x; #$(y)"]]
+
+
+def recover(observe: Callable[[list[str]], Situation]) -> list[str]:
+    """Return the questions and the steps of a recovery. ``observe`` receives those so far."""
+    log: list[str] = []
+    Recovery(lambda: observe(log), lambda _: log.append("ask"), lambda step: log.append(step.action), print, 60).run(
+        ALL
+    )
+    return log
+
+
+OUTDATED, RUNNING = CASES["outdated"][0], cluster("Running")
+
+
+@pytest.mark.parametrize(
+    ("situations", "expected"),
+    [
+        pytest.param([alone(loss=data_loss)] * 2 + [OUTDATED], "ask ContinueAlone Failover", id="one question"),
+        pytest.param([alone(loss=unknown_loss)] * 2 + [OUTDATED] * 2, "ask ContinueAlone ask Failover", id="new loss"),
+        pytest.param([alone()], "ask", id="peer returns during the question"),
+        pytest.param([alone(), *[alone(absent=["n1", "w"])] * 2], "ask ask ContinueAlone", id="another node is absent"),
+    ],
+)
+@pytest.mark.usefixtures("instant_waits")
+def test_only_confirmed_risks_are_taken(situations: list[Situation], expected: str) -> None:
+    assert recover(lambda log: [*situations, RUNNING][len(log)]) == expected.split()
+
+
+@pytest.mark.usefixtures("instant_waits")
+def test_replica_that_has_not_reported_yet_causes_no_question() -> None:
+    situations = iter([alone(), alone(), OUTDATED, OUTDATED, RUNNING])
+    assert recover(lambda _: next(situations)) == ["ask", "ContinueAlone"]
+
+
+@pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut)])
+@pytest.mark.usefixtures("instant_waits")
+def test_recovery_that_does_not_help_ends_with_the_cause(phase: str, error: type[Exception]) -> None:
+    with pytest.raises(error, match="disk full"):
+        recover(lambda _: cluster(phase, "Retry:n1", why="disk full"))
