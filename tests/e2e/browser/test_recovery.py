@@ -156,6 +156,27 @@ def test_group_is_rescued_after_the_manager_restarted_during_the_outage(
         assert "kim" in cluster.hasys("events", "shop", "--reason", "OathSworn")
 
 
+@RIGHTS
+def test_recover_button_shows_the_plan_and_carries_it_out(start_user: StartUser, ceiling: str, language: str) -> None:
+    with directory_workload() as shop:
+        cluster, active = shop.cluster, shop.wait_in_sync()
+        user, survivor = start_user(cluster, ceiling, language), OTHER[active]
+        user.manager.machine.kill("manager")
+        for member in ("w", active):
+            cluster.lab.power_off(member)
+        user.manager.restart()
+        before = len(shop.acknowledged())
+
+        user.log_in("/clusters/demo/groups/shop")
+        button(user.page.get_by_role("main"), language, "recovery.recover").click(timeout=TASK_TIMEOUT_MS)
+        dialog = user.page.get_by_role("dialog", name=user.text("recovery.recoverTitle", name="shop"), exact=True)
+        user.wait_for_query(dialog.get_by_text(user.text("recovery.plan")), survivor)
+        expect(dialog.get_by_role("alert").first).to_contain_text(f"{active}, w")
+        user.run(dialog, "recovery.recover", "shop", node=survivor)
+        until(lambda: len(shop.acknowledged()) > before + 100, 30, "the client to be served again")
+        assert shop.missing(survivor) == set()
+
+
 def test_group_is_rescued_after_the_surviving_node_rebooted(start_user: StartUser) -> None:
     with directory_workload() as shop:
         cluster, active = shop.cluster, shop.wait_in_sync()

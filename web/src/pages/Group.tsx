@@ -19,6 +19,7 @@ import { GroupPicture } from '../components/picture/GroupPicture'
 import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
 import { ResourceFlow } from '../components/ResourceFlow'
+import { RecoverButton } from '../components/recovery/RecoverButton'
 import { RepairButtons } from '../components/recovery/RepairButtons'
 import { RepairPanel } from '../components/recovery/RepairPanel'
 import { ScheduledOperations } from '../components/ScheduledOperations'
@@ -37,6 +38,7 @@ import { useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
 import { insertByTime, useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
+import { needsRecovery } from '../state/recovery'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { flowPath, groupSettingsPath } from '../state/url'
 
@@ -108,6 +110,9 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         }
       />
       <QuorumAlert cluster={cluster} />
+      {!unreachable && needsRecovery(view) && !isInHandover(view) && (
+        <RecoverButton cluster={cluster} group={view.name} />
+      )}
       <UnfinishedCommands cluster={cluster} group={view.name} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       {view.adoption && isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}

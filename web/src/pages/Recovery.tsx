@@ -8,6 +8,7 @@ import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
 import { EndOverrideButton, StartOverrideButton } from '../components/recovery/OverrideButtons'
+import { RecoverButton } from '../components/recovery/RecoverButton'
 import classes from '../components/recovery/Recovery.module.css'
 import { SitesPanel } from '../components/recovery/SitesPanel'
 import { Consistency, type GroupView, Resources } from '../generated/hasys/v1/api_pb'
@@ -22,6 +23,7 @@ import {
   isResponding,
   mayRequestRecovery,
   needsQuorumToStart,
+  needsRecovery,
 } from '../state/recovery'
 import { getSites } from '../state/sites'
 import { type Cluster, isUnreachable } from '../state/snapshot'
@@ -71,6 +73,9 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
           {missing.length ? t('quorum.start', { names: missing.join(', ') }) : t('recovery.repairNetwork')}{' '}
           {t('recovery.safest')}
         </Alert>
+      )}
+      {(!hasQuorum || [...cluster.groups.values()].some(({ view }) => view && needsRecovery(view))) && (
+        <RecoverButton cluster={cluster} />
       )}
       {isSiteFirst && sites}
       <GroupsPanel cluster={cluster} hasQuorum={hasQuorum} />

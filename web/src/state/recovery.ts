@@ -25,6 +25,18 @@ export function chooseCommandNode(cluster: Members, preferred = ''): string {
   return [preferred, cluster.view?.leader ?? ''].find((node) => nodes.includes(node)) ?? nodes[0] ?? ''
 }
 
+/** Return the nodes that can run `hasys recover`. Without a quorum, the chosen one will serve. */
+export function getRecoveryNodes(cluster: Members): string[] {
+  if (cluster.view?.quorum) return [chooseCommandNode(cluster)].filter(Boolean)
+  const atPrimarySite = getRespondingNodes(cluster, cluster.view?.home)
+  return atPrimarySite.length ? atPrimarySite : getRespondingNodes(cluster)
+}
+
+/** Return whether a group is down although no operator has stopped it. */
+export function needsRecovery(view: GroupView): boolean {
+  return !view.stopped && !view.heldBy && ['Blocked', 'Failed', 'Stopped'].includes(view.phase)
+}
+
 /** Return whether the group has a database, whose promotion needs a quorum unless the nodes use tokens. */
 export function needsQuorumToStart(cluster: Members, view: GroupView): boolean {
   const usesTokens = cluster.view?.policy || cluster.view?.absentVoter
