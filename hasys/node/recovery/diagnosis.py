@@ -34,9 +34,11 @@ SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 FENCE_WAIT_CODES = (
     "placement.lost_holder", "placement.lost_override_holder", "placement.two_nodes_need_fence_confirm",
     "placement.lost_without_last_resort", "placement.lost_and_fence_failed",
+    "placement.last_node_needs_fence_confirm", "placement.awaits_lost_node",
 )  # fmt: skip
 """The reasons that end when the node in their argument ``node`` is confirmed to be off."""
 SITE_WAIT_CODE = "placement.remote_takeover_possible"
+MODE_WAIT_CODE = "placement.awaits_majority"
 RELEASE_WAIT_CODE = "placement.not_released"
 NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
 RESTORE_CODES = (NEWEST_REPLICA_CODE, "placement.restore_awaits_nodes", "placement.choice_overwrites_others")
@@ -206,7 +208,10 @@ class _Diagnosis:
         elif self._stored(group.name).status.waits and holder.state == "Ready":
             (plan.obstacles if self._stored(group.name).status.stuck else plan.waits).append(_describe(group))
         elif group.phase in _CHANGING_PHASES:
-            plan.waits.append(_describe(group))
+            # The only voter of a pair grants nothing while a peer that had returned is lost again.
+            peers = self._situation.unconfirmed if self._status.cluster.policy else ()
+            if not self._propose(*(Step(Action.CONFIRM_OFF, node=name, risks=nodes_off([name])) for name in peers)):
+                plan.waits.append(_describe(group))
         elif not self._propose_start(group):
             plan.obstacles.append(_describe(group))
 
@@ -223,6 +228,9 @@ class _Diagnosis:
         accepted = list(self._accepted(group, Action.START, Action.RETRY, Action.SWITCHOVER))
         if safe := [replace(step, node=forecast.target) for step, forecast in accepted if not forecast.loss]:
             return self._propose(*safe)  # If all have failed, the fault is in the service, and force would not help.
+        if MODE_WAIT_CODE in codes:
+            self._plan.waits.append(_describe(group))
+            return True
         nodes = [self._nodes[name] for name in self._candidates(group) if self._nodes[name].state != "Lost"]
         releases = [Step(Action.UNDRAIN, node=node.name) for node in nodes if node.state == "Drained"]
         releases += [Step(Action.END_MAINTENANCE, node=node.name) for node in nodes if node.maintenance]
@@ -295,9 +303,9 @@ class _Diagnosis:
                 plan.findings.append(_describe_serving(group.name, node))
             elif not (group.stopped and self._is_left_alone(group)):
                 plan.findings.append(_describe(group))
-                is_here = bool(situation.node) and group.active == situation.node
-                local = Step(Action.START if group.stopped else Action.RETRY, group.name, situation.node)
-                if not (is_here and (group.stopped or group.phase == Phase.FAILED) and self._propose(local)):
+                # Without a majority, only a group that this node holds has one of these phases.
+                action = {Phase.STOPPED.value: Action.START, Phase.FAILED.value: Action.RETRY}.get(group.phase)
+                if not (situation.node and action and self._propose(Step(action, group.name, situation.node))):
                     down.append(group)
         # With nothing down, the operator can only want the cluster to accept changes.
         if not plan.steps and (down or not (self._request.group or self._request.tried)):

@@ -130,6 +130,8 @@ class Situation:
     """Why there is no status, or no takeover."""
     groups: Mapping[str, pb.Group] = field(default_factory=dict)
     forecasts: Mapping[Step, Forecast] = field(default_factory=dict)
+    unconfirmed: Sequence[str] = ()
+    """With a majority, the lost nodes that are not known to be powered off."""
     host: str = ""
     node: str = ""
     """The member on this machine, if there is one and the user is root."""

@@ -40,6 +40,8 @@ def shut_down(config: NodeConfig, objects: Sequence[pb.Object]) -> None:
     node_cgroup = cgroup.node_path(root, config.instance) if root else None
     services = [obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")]
     systemd.control("stop", role_unit_name(config, "agent"), check=False)
+    if node_cgroup:
+        cgroup.kill_frozen(node_cgroup)
     for pid in cgroup.processes(node_cgroup / "groups") if node_cgroup else ():
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)

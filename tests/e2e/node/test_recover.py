@@ -39,7 +39,8 @@ class Services:
         replicated_directory.mount_node_disks(cluster)
         for name in cluster.nodes:
             cluster.machine(name).run("tee", "/etc/systemd/system/helper.service", feed=UNIT)
-            database.install(cluster.machine(name), starts=name == "n1")
+            database.install(cluster.machine(name), starts=False)
+        first.run("pg_ctlcluster", "--skip-systemctl-redirect", database.version(), "main", "start", timeout=60)
         lab.sync_disks()
         cluster.wait_ready(60)
         cluster.apply(replicated_directory.manifest(exclude=["local"]) + UNIT_MANIFEST)

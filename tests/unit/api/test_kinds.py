@@ -70,6 +70,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
     "SharedDisk": (
+        "store/last_node.py",
         "reconciler/monitoring/standby_readiness.py", "reconciler/groups/teardown.py",
         "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
         "workflows/installation/rollback.py",
@@ -80,7 +81,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
         "reconciler/groups/teardown.py", "reconciler/guard/standby_groups_sender.py",
         "conversion/placement_input.py",
-        "workflows/volumes/", "workflows/replica_rebuild.py",
+        "workflows/volumes/", "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "node/volumes/", "reconciler/monitoring/volume_metrics.py",
         "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
         "workflows/installation/rollback.py",
@@ -151,7 +152,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Delay": ("api/schema/kinds/ocf_resource.py",),
     # The library of the OCF API reads the spec.
     "OcfResource": (
-        "ocf/",
+        "ocf/", "store/last_node.py",
         "api/client/__init__.py",
         "api/server/ocf_agents.py",
         "workflows/installation/rollback.py",

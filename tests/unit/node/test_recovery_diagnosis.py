@@ -115,6 +115,17 @@ CASES = {
         ALL,
         "FenceConfirm n1 NodeOff, Failover n2 DataLoss",
     ),
+    "last-node mode ends": (cluster("Blocked", "Failover:n2", why=reason(diagnosis.MODE_WAIT_CODE)), ALL, "wait"),
+    "peer lost again": (
+        Situation(
+            api.StatusResponse(
+                cluster={"quorum": True, "policy": "gateway"}, groups=[{"phase": "Starting", "name": "web"}]
+            ),
+            unconfirmed=["n2"],
+        ),
+        ALL,
+        "FenceConfirm n2 NodeOff",
+    ),
     "not released": (cluster("Blocked", "Failover:n2", why=reason(diagnosis.RELEASE_WAIT_CODE)), ALL, "stuck"),
     "other site silent": (
         cluster("Blocked", why=reason(diagnosis.SITE_WAIT_CODE, names="dr")),
@@ -141,6 +152,7 @@ CASES = {
     "alone and serving": (alone(serving={"web": "n2"}), WEB, "nothing"),
     "alone, to accept changes": (alone(serving={"web": "n2"}), ALL, "ContinueAlone n2 NodeOff"),
     "alone and failed": (alone(view={"phase": "Failed", "active": "n2"}), ALL, "Retry n2"),
+    "alone and stopped here": (alone(view={"phase": "Stopped", "stopped": True}), WEB, "Start n2"),
     "address answers": (alone(signs_of_life={"web": "answers"}), ALL, "stuck"),
     "workstation": (alone(node=""), ALL, "stuck"),
     "another target": (alone(), Request(node="n1"), "stuck"),
@@ -164,7 +176,7 @@ def test_messages_on_which_decisions_depend_have_their_arguments() -> None:
             code: {}
             for code in (*diagnosis.RESTORE_CODES[1:], diagnosis.RELEASE_WAIT_CODE, observation.ASYNCHRONOUS_CODE)
         },
-        **{code: {} for code in observation.OTHERS_ALIVE_CODES},
+        **{code: {} for code in (*observation.OTHERS_ALIVE_CODES, diagnosis.MODE_WAIT_CODE)},
         diagnosis.SITE_WAIT_CODE: {"names": "x"},
         observation.LOSS_CODE: {"reason": "x"},
     }

@@ -17,6 +17,7 @@ from hasys.cli.output.site_takeover_forecast import forecast_takeover
 from hasys.config import NodeConfig
 from hasys.conversion.placement_input import group_of
 from hasys.directories.storage.local_replica import read_lag
+from hasys.guard.client import connect
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
 from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, Unknown, Unreached
 from hasys.model.farm_names import is_instance
@@ -102,11 +103,7 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
             if not status.cluster.quorum or status.cluster.heir:
                 break
             try:
-                groups, forecasts = (
-                    _by_name((await cluster.list("Group")).objects),
-                    await fetch_forecasts(cluster, status),
-                )
-                return replace(situation, status=status, groups=groups, forecasts=forecasts)
+                return await _query_leader(situation, cluster, status)
             except (Unavailable, Unknown) as error:  # The leader was lost after it had sent the status.
                 failure = error
         else:
@@ -118,8 +115,33 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
     for name in sorted(groups.keys() - {group.name for group in status.groups}):  # A restarted store may know none.
         status.groups.add(name=name, phase=Phase.BLOCKED.value, stopped=groups[name].status.assignment.stopped)
     await merge_local_guard_status(status)
+    for view in status.groups:
+        view.stopped |= view.phase == Phase.STOPPED  # The store does not know of a stop without a majority.
+    for name in await _find_groups_with_blocked_writes(config):
+        serving.pop(name, None)
     absent = [member.name for member in config.store_members if member.name not in (*views, config.name)]
     return replace(situation, status=status, groups=groups, serving=serving, absent=absent)
+
+
+async def _query_leader(situation: Situation, cluster: Client, status: api.StatusResponse) -> Situation:
+    lost = {node.name for node in status.nodes if node.state == "Lost" and node.role == "Voter"}
+    nodes = (obj.node for obj in (await cluster.list("Node")).objects)
+    return replace(
+        situation,
+        status=status,
+        groups=_by_name((await cluster.list("Group")).objects),
+        forecasts=await fetch_forecasts(cluster, status),
+        unconfirmed=sorted(lost - {node.metadata.name for node in nodes if node.status.fence_confirmed}),
+    )
+
+
+async def _find_groups_with_blocked_writes(config: NodeConfig) -> Sequence[str]:
+    """Return the groups that run here, but whose writes wait until the peer is known not to take over."""
+    try:
+        async with connect(config.guard_socket) as guard:
+            return list(((await guard.status()).get("gateway") or {}).get("awaiting_exclusion", ()))
+    except HasysError:
+        return ()
 
 
 def _by_name(objects: Iterable[pb.Object]) -> dict[str, pb.Group]:
