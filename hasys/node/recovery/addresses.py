@@ -6,10 +6,12 @@ from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
+from hasys.config import Member
 from hasys.guard.arp_ndp_address_probe import KernelAddressProber
 from hasys.guard.fence_plan_entries import Address
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
+from hasys.monitors.default_gateways import read_gateways
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.virtual_ip.announce import Announcer
 from hasys.util.waiting import Attempts
@@ -27,23 +29,29 @@ def _groups_by_address(objects: Iterable[pb.Object], node: str) -> dict[Address,
     }
 
 
-def find_other_holders(objects: Iterable[pb.Object], node: str) -> dict[str, str]:
+def find_other_holders(objects: Iterable[pb.Object], member: Member) -> dict[str, str]:
     """Return a message for each group for whose address another machine answers. Silence proves nothing."""
-    targets, found = _groups_by_address(objects, node), dict[str, str]()
+    if not (targets := _groups_by_address(objects, member.name)):
+        return {}
     groups = {target.address: group for target, group in targets.items()}
+    controls = set(member.addresses).union(*read_gateways().values()) - groups.keys()
+    probed = {*targets, *(Address(target.interface, address) for target in targets for address in controls)}
     with closing(RouteNetlink()) as kernel, closing(KernelAddressProber(kernel)) as prober:
-        for _ in Attempts(_PROBE_SECONDS, _PROBE_INTERVAL) if targets else ():
-            for claim in prober.exchange(targets):
-                if group := groups.get(claim.address):
-                    found[group] = msg(
-                        "recover.address_answers",
-                        "another machine ({mac}) answers for {address}, so {group} is probably running there; repair "
-                        "the connection to that machine, or power it off",
-                        mac=claim.mac,
-                        address=claim.address,
-                        group=group,
-                    )
-    return found
+        claims = {claim for _ in Attempts(_PROBE_SECONDS, _PROBE_INTERVAL) for claim in prober.exchange(probed)}
+    # A router with proxy ARP, or the network of a cloud, answers for addresses that nobody has.
+    proxies = {claim.mac for claim in claims if claim.address in controls}
+    return {
+        groups[claim.address]: msg(
+            "recover.address_answers",
+            "another machine ({mac}) answers for {address}, so {group} is probably running there; repair "
+            "the connection to that machine, or power it off",
+            mac=claim.mac,
+            address=claim.address,
+            group=groups[claim.address],
+        )
+        for claim in claims
+        if claim.address in groups and claim.mac not in proxies
+    }
 
 
 def announce(objects: Iterable[pb.Object], node: str) -> None:

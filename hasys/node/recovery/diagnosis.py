@@ -345,5 +345,5 @@ class _Diagnosis:
         # The step concerns every group. Only a lone node can leave an outdated one blocked.
         is_site = takeover.action is Action.TAKE_OVER_SITE
         risks = [risk for risk in takeover.risks if is_site or risk.group in names or not risk.needs_accept_loss]
-        if not self._propose(Step(takeover.action, node=situation.node, risks=(*off, *risks))):
+        if not self._propose(Step(takeover.action, node=situation.node, risks=tuple(dict.fromkeys((*off, *risks))))):
             plan.obstacles.append(_with_last_resort(msg("recover.still_no_majority", "there is still no majority")))

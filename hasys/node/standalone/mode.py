@@ -6,7 +6,7 @@ therefore never run the same group, whenever the machine loses power.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from graphlib import TopologicalSorter
 
@@ -62,7 +62,9 @@ def read_record(config: NodeConfig) -> Record | None:
     return record
 
 
-def plan_standalone(config: NodeConfig, also: Sequence[str] = ()) -> StandalonePlan:
+def plan_standalone(
+    config: NodeConfig, also: Sequence[str] = (), is_probe_usable: Callable[[Sequence[str]], bool] = bool
+) -> StandalonePlan:
     """Plan for the groups of this node that are not stopped, and those in ``also``. Raises ``Refused``."""
     if not systemd.is_running() or RoleLock(config.run_dir, "supervisor").is_held():
         raise Refused(
@@ -86,7 +88,7 @@ def plan_standalone(config: NodeConfig, also: Sequence[str] = ()) -> StandaloneP
                 msg("standalone.group_omitted", "{group} will not run: {reason}", group=name, reason=obstacle)
             )
             continue
-        units.render_group(result, config.cluster, config.name, group, members, _render_database)
+        units.render_group(result, config.cluster, config.name, group, members, _render_database, is_probe_usable)
         chosen.append(group)
         resources += members
     if not chosen:
@@ -139,7 +141,7 @@ def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
     systemd.reload()
     shutdown.shut_down(config, persistent_object_cache.read_objects(config))
     # A database can have changed its timeline until hasys stopped.
-    files = plan_standalone(config, record.groups).unit_set.files
+    files = plan_standalone(config, record.groups, _passes_now).unit_set.files
     groups = {group.metadata.name: group for group in plan.groups}
     for item in databases:
         highest = groups[item.metadata.group].status.copies[item.metadata.name].number
@@ -154,6 +156,11 @@ def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
         )
     replace_file(config.standalone_marker, dataclass_json.encode(record := replace(record, is_prepared=True)))
     return record
+
+
+def _passes_now(probe: Sequence[str]) -> bool:
+    """Return whether a probe finds the address free. Where a proxy answers for every address, it never would."""
+    return not commands.run(("env", *probe), timeout=systemd.TIMEOUT_SECONDS, check=False).status
 
 
 def _write_config_file(spec: pb.ConfigFileSpec) -> None:

@@ -56,6 +56,7 @@ def render_group(
     group: pb.Group,
     objects: Sequence[pb.Object],
     render_database: Callable[[pb.PostgreSQL], Sequence[str]],
+    is_probe_usable: Callable[[Sequence[str]], bool] = bool,
 ) -> None:
     """Add the units of a group. Those of the groups that it needs must have been added before."""
     name = group.metadata.name
@@ -90,7 +91,8 @@ def render_group(
             if obj.WhichOneof("kind") not in _FRONT_ENDS:
                 continue
         if service and obj.WhichOneof("kind") in ("virtual_ip", "shared_disk"):
-            service = (*_render_probes(objects if obj.HasField("shared_disk") else [obj], node), *service)
+            probes = _list_probes(objects if obj.HasField("shared_disk") else [obj], node)
+            service = (*(f"ExecStartPre={command_line(*argv)}" for argv in probes if is_probe_usable(argv)), *service)
         unit = units[key] = f"standalone-{cluster}.{name}.{key}.service"
         order = [f"After={other}" for other in needed]
         for other in graph[key]:
@@ -206,14 +208,14 @@ def _render_address(spec: pb.VirtualIPSpec, node: str) -> Sequence[str]:
     )
 
 
-def _render_probes(objects: Sequence[pb.Object], node: str) -> Iterator[str]:
+def _list_probes(objects: Sequence[pb.Object], node: str) -> Iterator[Sequence[str]]:
     """Yield commands that fail if another machine answers for one of the group's addresses.
 
     The other servers may have started the group while this one was off, as after a power outage.
     """
     for spec in (obj.virtual_ip.spec for obj in objects if obj.HasField("virtual_ip")):
         if applies_to_node(spec, node) and not spec.bgp and (interface := interface_on(spec, node)):
-            yield f"ExecStartPre={command_line('bash', '-c', _PROBE_SCRIPT, 'probe', address_of(spec), interface)}"
+            yield "bash", "-c", _PROBE_SCRIPT, "probe", address_of(spec), interface
 
 
 def _render_start(program: pb.Run | pb.Script, variables: dict[str, str]) -> Iterator[str]:

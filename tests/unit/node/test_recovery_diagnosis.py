@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.api.schema.prose_fields import set_prose
 from hasys.cli.commands.recover import observation
 from hasys.cli.commands.recover.command import command_lines
+from hasys.config import Member
+from hasys.guard.clone_detection import AddressClaim
 from hasys.model.coded_messages import CodedText
 from hasys.model.errors import Refused, TimedOut
-from hasys.node.recovery import diagnosis
+from hasys.node.recovery import addresses, diagnosis
 from hasys.node.recovery.plan import Action, Forecast, Plan, Request, Situation, Step, Takeover, data_loss, unknown_loss
 from hasys.node.recovery.procedure import Recovery
 from hasys.v1 import api_pb2 as api
@@ -225,3 +229,25 @@ def test_replica_that_has_not_reported_yet_causes_no_question() -> None:
 def test_recovery_that_does_not_help_ends_with_the_cause(phase: str, error: type[Exception]) -> None:
     with pytest.raises(error, match="disk full"):
         recover(lambda _: cluster(phase, "Retry:n1", why="disk full"))
+
+
+@pytest.mark.parametrize(
+    ("also_answers_for", "groups"), [("192.0.2.12", ["web"]), ("192.0.2.1", []), ("192.0.2.11", [])]
+)
+@pytest.mark.usefixtures("instant_waits")
+def test_proxy_arp_is_no_sign_of_life(
+    monkeypatch: pytest.MonkeyPatch, also_answers_for: str, groups: list[str]
+) -> None:
+    claims = [AddressClaim(address, "02:00:00:00:00:01") for address in ("192.0.2.100", also_answers_for)]
+    monkeypatch.setattr(addresses, "KernelAddressProber", lambda _: Mock(exchange=lambda _: claims))
+    monkeypatch.setattr(addresses, "read_gateways", lambda: {"eth0": ["192.0.2.1"]})
+    vip = pb.Object(virtual_ip={"metadata": {"group": "web"}, "spec": {"address": "192.0.2.100/24"}})
+    assert list(addresses.find_other_holders([vip], Member("n1", "Voter", ("192.0.2.11",)))) == groups
+
+
+def test_replacement_that_node_yaml_lacks_is_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    first, replaced = (Member(name, "Voter", ("192.0.2.11",)) for name in ("n1", "n2"))
+    cached = [pb.Object(node={"metadata": {"name": name}}) for name in ("n1", "n3")]
+    monkeypatch.setattr(observation.persistent_object_cache, "read_objects", lambda _: cached)
+    config: Any = SimpleNamespace(name="n1", me=first, members=(first, replaced))
+    assert [member.name for member in observation.list_members(config)] == ["n1", "n3"]

@@ -22,7 +22,7 @@ from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import HasysError, Refused
+from hasys.model.errors import Refused
 from hasys.node.config_discovery import find_own_member
 from hasys.node.installation.systemd_unit_installer import node_unit_name
 from hasys.node.recovery import addresses, survivor
@@ -42,7 +42,8 @@ from hasys.node.recovery.procedure import Recovery
 from hasys.node.standalone import mode
 from hasys.node.standalone.notice import describe_standalone
 from hasys.reconciler.cluster import persistent_object_cache
-from hasys.util import grpc_event_loop, systemd
+from hasys.store.backup_restore import find_running_member
+from hasys.util import systemd
 
 _REASON = "hasys recover"
 
@@ -207,7 +208,7 @@ def _execute(config: NodeConfig | None, timeout: float, step: Step) -> None:
 def _continue_alone(config: NodeConfig, step: Step, timeout: float) -> None:
     """Make this node the only voter, unless that has gained a risk since the diagnosis."""
     plan = survivor.plan_continuation(config)
-    risks = (*nodes_off(plan.absent), *observation.describe_continuation(plan, {}).risks)
+    risks = observation.describe_continuation(plan, {}).risks
     if any(risk not in step.risks and not risk.needs_accept_loss for risk in risks):  # An outdated group stays blocked.
         raise Refused(
             msg("recover.plan_changed", "these steps differ from the confirmed ones; start the recovery again")
@@ -256,15 +257,13 @@ def _invoke(arguments: Sequence[str], options: dict[str, str]) -> None:
 
 # ---------------------------------------------------------------- standalone mode
 def _find_responding_servers(config: NodeConfig) -> list[str]:
-    try:
-        views = grpc_event_loop.run(observation.ask_members(context_path(), config))
-    except HasysError:  # Damaged client settings must not prevent the last resort.
-        return []
-    return [name for name in _other_servers(config) if name in views]
+    """Return the other servers whose store accepts connections, which needs no valid certificate."""
+    servers = (member for member in observation.list_members(config) if member.runs_groups and member.has_store)
+    return [member.name for member in servers if find_running_member([member], config.name)]
 
 
 def _other_servers(config: NodeConfig) -> list[str]:
-    return [member.name for member in config.members if member.runs_groups and member.name != config.name]
+    return [m.name for m in observation.list_members(config) if m.runs_groups and m.name != config.name]
 
 
 def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_run: bool) -> None:
@@ -279,7 +278,7 @@ def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_
                 names=names,
             )
         )
-    if holders := addresses.find_other_holders(plan.resources, config.name):
+    if holders := addresses.find_other_holders(plan.resources, config.me):
         raise Refused(join_texts("; ", holders.values()))
     added = [name for name in plan.unit_set.units if name not in record.groups]
     objects = persistent_object_cache.read_objects(config)
@@ -337,7 +336,7 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
         # hasys takes the newest data for a modified replica. What it lacks was given up when the mode began.
         kinds = (RiskKind.DATA_LOSS, RiskKind.INCONSISTENT)
         implied = [Risk(kind, group, config.name) for group in record.groups for kind in kinds]
-        implied += nodes_off(member.name for member in config.members if not member.runs_groups)
+        implied += nodes_off(member.name for member in observation.list_members(config) if not member.runs_groups)
         risks, request = list(nodes_off(_other_servers(config))), Request(node=config.name)
     _print_risks(risks)
     if not dry_run:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,7 +15,8 @@ from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli import cluster_connection
 from hasys.cli.output.site_takeover_forecast import forecast_takeover
-from hasys.config import NodeConfig
+from hasys.config import Member, NodeConfig
+from hasys.config.member_conversion import member_from_proto
 from hasys.conversion.placement_input import group_of
 from hasys.directories.storage.local_replica import read_lag
 from hasys.guard.client import connect
@@ -34,12 +36,15 @@ from hasys.node.recovery.plan import (
     Takeover,
     data_loss,
     inconsistent,
+    nodes_off,
     unknown_loss,
 )
 from hasys.node.recovery.quorum_override import merge_local_guard_status
 from hasys.node.supervision.process_specs import member_roles
 from hasys.placement import replicated_data
 from hasys.reconciler.cluster import persistent_object_cache
+from hasys.store.log.file_operations import LogDirectory
+from hasys.store.sites.generations import replay_log
 from hasys.store.survivor import Prospect
 from hasys.util import grpc_event_loop, systemd
 from hasys.util.files import read_or_empty
@@ -70,7 +75,7 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
     except HasysError as error:
         if config is None and isinstance(error, Unreached | ConfigRefused):
             raise
-        silent = config.store_members if config and isinstance(error, Unreached) else ()
+        silent = _list_stores(config) if config and isinstance(error, Unreached) else ()
         return replace(situation, error=str(error), absent=[m.name for m in silent if m.name != situation.node])
     if config is None or not situation.absent:
         return situation
@@ -78,16 +83,28 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
         return replace(situation, node="")
     objects = persistent_object_cache.read_objects(config)
     idle = (obj for obj in objects if ref_of(obj).group not in situation.serving)
-    situation = replace(situation, signs_of_life=addresses.find_other_holders(idle, config.name))
+    situation = replace(situation, signs_of_life=addresses.find_other_holders(idle, config.me))
     try:
         return replace(situation, takeover=_plan_takeover(situation, context_path, config, objects))
-    except HasysError as error:
+    except (HasysError, OSError) as error:
         return replace(situation, error=str(error))
 
 
-async def ask_members(context_path: Path, config: NodeConfig) -> dict[str, api.StatusResponse]:
+def list_members(config: NodeConfig) -> list[Member]:
+    """Return the last known members. node.yaml does not follow their addition or replacement."""
+    nodes = (obj.node for obj in persistent_object_cache.read_objects(config) if obj.HasField("node"))
+    members = {node.metadata.name: member_from_proto(node.metadata.name, node.spec) for node in nodes}
+    known = {config.name: config.me, **members}.values() if members else config.members
+    return sorted(known, key=lambda member: member.name)
+
+
+def _list_stores(config: NodeConfig) -> list[Member]:
+    return [member for member in list_members(config) if member.has_store]
+
+
+async def _ask_members(context_path: Path, config: NodeConfig) -> dict[str, api.StatusResponse]:
     """Return the own view of each member whose store responds."""
-    members = config.store_members
+    members = _list_stores(config)
     responses = await asyncio.gather(*(fetch_member_status(context_path, member.api_endpoints) for member in members))
     return {member.name: response for member, response in zip(members, responses, strict=True) if response is not None}
 
@@ -95,7 +112,7 @@ async def ask_members(context_path: Path, config: NodeConfig) -> dict[str, api.S
 async def _query_cluster(situation: Situation, context_path: Path, config: NodeConfig | None) -> Situation:
     async with cluster_connection.connect() as cluster:
         async for _ in Attempts(_LEADER_LOSS_SECONDS):
-            views = await ask_members(context_path, config) if config else {}
+            views = await _ask_members(context_path, config) if config else {}
             statuses = [
                 views[name] for name in sorted(views, key=lambda n: (not views[n].cluster.quorum, n != situation.node))
             ]
@@ -119,7 +136,7 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
         view.stopped |= view.phase == Phase.STOPPED  # The store does not know of a stop without a majority.
     for name in await _find_groups_with_blocked_writes(config):
         serving.pop(name, None)
-    absent = [member.name for member in config.store_members if member.name not in (*views, config.name)]
+    absent = [member.name for member in _list_stores(config) if member.name not in (*views, config.name)]
     return replace(situation, status=status, groups=groups, serving=serving, absent=absent)
 
 
@@ -186,10 +203,7 @@ def _plan_takeover(
     situation: Situation, context_path: Path, config: NodeConfig, objects: Sequence[pb.Object]
 ) -> Takeover:
     """Return the best mechanism that this cluster supports. Raises ``Refused``."""
-    assert situation.status is not None
-    cluster = situation.status.cluster
-    home = next((obj.cluster.status.home for obj in objects if obj.HasField("cluster")), cluster.home)
-    if cluster.heir or config.me.site != home:
+    if _needs_site_takeover(config):
         state = site_takeover.plan_takeover(context_path, config, others_are_off=True).state
         has_data = {risk.group for risk in assess_replicas(config, objects, situation.groups)}
         forecasts = forecast_takeover(state, config)
@@ -218,6 +232,15 @@ def _plan_takeover(
     return Takeover(Action.OVERRIDE_QUORUM, list(assess_replicas(config, objects, situation.groups)), obstacles)
 
 
+def _needs_site_takeover(config: NodeConfig) -> bool:
+    """Return whether another site decides, according to the log. A restarted store does not know it yet."""
+    if not config.me.has_store or len({member.site for member in list_members(config)}) < 2:
+        return False
+    with closing(LogDirectory(config.data_dir)) as directory:
+        state = replay_log(directory, config)[0]
+    return bool(state.next_generation_starter) or state.primary_site != config.me.site
+
+
 def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, str]) -> Takeover:
     node, risks = plan.config.name, list[Risk]()
     for name, prospect in sorted(plan.groups.items()):
@@ -227,6 +250,7 @@ def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, 
             risks.append(data_loss(name, node))
         if prospect is Prospect.UNUSABLE:
             risks.append(inconsistent(name, node))
+    risks += nodes_off(plan.absent)  # The log can name a member that the agent has not heard of.
     note = msg("recover.may_lack_changes", "{node} may lack the latest changes of the configuration", node=node)
     return Takeover(Action.CONTINUE_ALONE, risks, obstacles, [note] if plan.may_lack_changes else [])
 
