@@ -11,6 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from hasys.lab import database
+from hasys.lab.cluster import CommandFailed
 from hasys.lab.shell import until
 from tests.support.lab import booted, replicated_directory
 from tests.support.lab.environment import lab_or_skip
@@ -55,11 +56,14 @@ class Services:
         self.check_served("n1")
 
     def wait_for_standby(self, node: str) -> None:
-        self.cluster.wait_now(
-            lambda status: [group["nodes"].get(node) for group in status["groups"]] == ["Standby"] * 2,
-            90,
-            f"{node} to be the Standby",
-        )
+        def can_take_groups() -> bool:
+            commands = (("switchover", group, "--to", node, "--dry-run") for group in ("shop", "db"))
+            try:
+                return all(self.cluster.hasys(*command) for command in commands)
+            except CommandFailed:
+                return False
+
+        until(can_take_groups, 90, f"the replicas on {node} to be in sync", every=1)
 
     def check_served(self, node: str) -> None:
         """Wait for new acknowledgments, and check that no earlier one was lost."""
@@ -172,9 +176,9 @@ def test_remote_site_takes_over() -> None:
 
 def test_peer_that_serves_behind_a_firewall_prevents_a_takeover() -> None:
     with replicated_directory.directory_workload("safe") as shop:
-        standby = "n2" if (active := shop.wait_in_sync()) == "n1" else "n1"
-        for chain, side in (("input", "saddr"), ("output", "daddr")):
-            rule = f"type filter hook {chain} priority 0; ip {side} {shop.machine(active).address()} drop"
+        standby = "n2" if shop.wait_in_sync() == "n1" else "n1"
+        for chain, side in (("input", "iif"), ("output", "oif")):
+            rule = f"type filter hook {chain} priority 0; {side} != lo drop"
             shop.machine(standby).run("nft", f"table ip cut {{ chain {chain} {{ {rule}; }}; }}")
         result = shop.cluster.on_node(standby, "recover", "--yes", "--accept-loss")
         assert (result.returncode, has_message(result.stderr, "recover.address_answers")) == (1, True), result
