@@ -6,6 +6,12 @@ from dataclasses import dataclass
 
 from hasys.model.coded_messages import iter_coded_messages, join_texts, msg
 
+_UNAFFECTED_BY_REBUILD = (
+    "directory_replica.path_missing",
+    "postgresql_config.prevents_start",
+    "postgresql.settings_unreadable",
+)
+
 
 @dataclass(frozen=True, slots=True)
 class RebuildRequest:
@@ -20,7 +26,7 @@ class RebuildRequest:
 
 def with_rebuild_advice(reason: str, group: str, node: str) -> str:
     """Return the reason why a secondary replica is broken, followed by the command to rebuild it if that helps."""
-    if any(message.code == "directory_replica.path_missing" for message in iter_coded_messages(reason)):
+    if any(message.code in _UNAFFECTED_BY_REBUILD for message in iter_coded_messages(reason)):
         return reason
     advice = msg(
         "replica_rebuild.advice",

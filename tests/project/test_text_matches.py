@@ -41,6 +41,7 @@ FOREIGN_TEXT = frozenset({
     'unrecognized configuration parameter "([^"]+)" in file "([^"',
     ' in file "{}" line \\d+', "skipping missing", "command line", "configuration file",
     "Cannot assign requested address", "couldn't find command: (/usr/|/s?bin/|[^/\\s]+$)",
+    "(?:\\bFATAL:  |^postgres: )(?!no socket created)(.*)", "could not load library|incompatible library",
     "nowhere to listen|should not run as root",
     "cd .", "exit 0", "-v keepalived", "\\b(pidof|pgrep|ps|is-active|kill|killall|pkill)\\b|\\bstatus k",
     "read all relay log", "Cannot set",

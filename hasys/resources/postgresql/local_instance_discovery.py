@@ -27,6 +27,7 @@ MIN_VERSION = 13
 SETTING_TIMEOUT_SECONDS = 10.0
 """The time within which ``postgres -C`` reads a setting, unless the disk hangs."""
 _DATA_DIRECTORY_SETTING = re.compile(r"^\s*data_directory\b\s*=?\s*'([^']+)'", re.M)
+_LOG_PREFIX = re.compile(r"^.*?(?=\b[A-Z]+:  )")
 _DEBIAN_NAME = re.compile(r"(\d+)/([\w.-]+)")
 MANAGED_CONFIG_NAME = "zz-hasys.conf"
 """The name of the configuration file that hasys writes."""
@@ -198,9 +199,18 @@ def _server_user(*paths: Path) -> str:
     return next((owner for owner in owners if owner != "root"), "postgres")
 
 
+def find_directories(name: str, *, etc: Path = Path("/etc/postgresql")) -> tuple[Path, Path]:
+    """Return the configuration directory and the data directory of a cluster, even if its settings have errors."""
+    return etc / name, _configured_data_directory(etc / name)
+
+
+def _configured_data_directory(config_dir: Path) -> Path:
+    return Path([config_dir, *_DATA_DIRECTORY_SETTING.findall(read_value(config_dir / "postgresql.conf"))][-1])
+
+
 def _version_of(config_dir: Path, units: Sequence[ServerUnit]) -> int:
     """Return the major version of the cluster whose postgresql.conf is in ``config_dir``."""
-    data = Path([config_dir, *_DATA_DIRECTORY_SETTING.findall(read_value(config_dir / "postgresql.conf"))][-1])
+    data = _configured_data_directory(config_dir)
     for directory in (data, config_dir):
         with suppress(ValueError):
             return int(read_value(directory / "PG_VERSION").split(".")[0])
@@ -260,7 +270,11 @@ def _query_settings(bin_dir: Path, config_dir: Path, user: str, names: Iterable[
             )
         ) from None
     if failed := next((result for result in results.values() if result.status), None):
-        output = failed.stderr.strip().rpartition("\n")[2] or msg("postgresql.no_error_output", "no error message")
+        # The last line says only that a file has errors. The one before it names the parameter.
+        lines = [line for line in failed.stderr.strip().splitlines() if "HINT:" not in line]
+        output = " ".join(_LOG_PREFIX.sub("", line) for line in lines[-2:]) or msg(
+            "postgresql.no_error_output", "no error message"
+        )
         raise PermanentError(
             msg(
                 "postgresql.settings_unreadable",

@@ -26,6 +26,7 @@ from hasys.resources.postgresql.backup.primary import manage_backups
 from hasys.resources.postgresql.backup.standby import support_backups
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.monitor import monitor_configuration
+from hasys.resources.postgresql.configuration.repair import explain_failed_start
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.handover.detach import detach
 from hasys.resources.postgresql.handover.primary import PrimaryHandover
@@ -243,7 +244,8 @@ class PostgresReplica:
             handover = PrimaryHandover(context, store, peers, allow_alone, is_adopting)
             await handover.run(partial(context.restarter.run, run_role), wait_for_permit)
         except StartFailed as e:
-            result = ServiceExit(str(e), e.code)
+            context.config_sharing.has_failed_start = True
+            result = ServiceExit(await explain_failed_start(context, str(e)), e.code)
         except QueryFailed as e:
             result = await self._diagnose_and_kill_server(e, may_kill)
         except OSError as e:

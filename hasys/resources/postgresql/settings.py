@@ -62,7 +62,7 @@ _NO_LONGER_FORCED = ("wal_keep_size", "max_slot_wal_keep_size", "wal_sender_time
 _SLOT_SETTINGS = ("hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots")
 """Settings that hasys needs in one role only, so it does not erase a value that was set with ``ALTER SYSTEM``."""
 _TLS_SETTINGS = ("ssl", "ssl_cert_file", "ssl_key_file")
-_TLS_FILES = ("hasys.crt", "hasys.key")
+TLS_FILES = ("hasys.crt", "hasys.key")
 DEFAULT_WAL_SENDERS = 10
 """PostgreSQL's default number of WAL senders. A clone uses two of them."""
 SYNCFS_VERSION, SYNCFS_KERNEL = 14, (5, 8)
@@ -131,7 +131,7 @@ class ManagedConfig:
 
         Its name contains that of the node, because a clone may bring the file of another node along.
         """
-        return self.cluster.config.with_name(f"node-{self.node}.conf")
+        return self.cluster.config.with_name(node_file_name(self.node))
 
     @property
     def persistent_file(self) -> Path:
@@ -344,7 +344,7 @@ class ManagedConfig:
             role += f"include_if_exists = {_quote(file)}\n"
         if self._uses_role_file:
             base += _NO_ARCHIVING_IN_COPIES if archiving else ""
-            for name in _TLS_FILES:  # A copy may lie in another directory.
+            for name in TLS_FILES:  # A copy may lie in another directory.
                 base = base.replace(_quote(self.cluster.data / name), _quote(name))
             texts = {  # In this order, a reload between the two writes finds every setting.
                 self.role_file: header + blocking + role,
@@ -455,7 +455,7 @@ class ManagedConfig:
             self._rewrite_user_file(config, text.replace(self._include_line, ""))
         if self.node_file.exists() and self.node_file.name not in (text := read_file(config)):
             self._rewrite_user_file(config, f"{text.rstrip()}\ninclude_if_exists = '{self.node_file.name}'\n")
-        tls_files = [config.parent / name for name in _TLS_FILES]
+        tls_files = [config.parent / name for name in TLS_FILES]
         for file in (self._defaults_file, self.persistent_file, self.role_file, self.runtime_file, *tls_files):
             file.unlink(missing_ok=True)
         self.archive_file.unlink(missing_ok=True)
@@ -544,6 +544,11 @@ class ManagedConfig:
             self._write(key, result.stdout.partition("-----BEGIN CERT")[0], 0o600)
             self._write(certificate, "-----BEGIN CERT" + result.stdout.partition("-----BEGIN CERT")[2])
         return {"ssl": "on", "ssl_cert_file": str(certificate), "ssl_key_file": str(key)}
+
+
+def node_file_name(node: str) -> str:
+    """Return the name of :attr:`ManagedConfig.node_file`."""
+    return f"node-{node}.conf"
 
 
 def address_for_hba(address: str) -> str:

@@ -28,6 +28,7 @@ from hasys.resources.postgresql.config_maintenance import (
     refresh_standby_config,
     restore_managed_precedence,
 )
+from hasys.resources.postgresql.configuration.repair import explain_failed_start
 from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.divergence import PreservationScope
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
@@ -178,8 +179,9 @@ class StandbyRole:
                 # A start that hangs, unlike one that exits, allows another rebuild.
                 self._failed_starts, self._rebuilt = self._failed_starts + 1, self._rebuilt and e.code is not None
                 await self._context.server.kill()
+                self._context.config_sharing.has_failed_start = True
                 if self._failed_starts >= MAX_FAILURES:
-                    raise PermanentError(str(e)) from None
+                    raise PermanentError(await explain_failed_start(self._context, str(e))) from None
                 self._context.set_state(ReplicaState.STARTING, str(e))
             await anyio.sleep(POLL_SECONDS)
 

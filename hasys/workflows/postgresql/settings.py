@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import postgresql_steps
+from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.postgresql_settings import PendingRestart, Setting
@@ -70,6 +71,14 @@ class Servers:
             raise Refused(self._not_running_message(node))
         return [node] if node else [self.primary, *self.standbys]
 
+    def select_for_repair(self, node: str) -> list[str]:
+        """Return the nodes whose files must be changed directly, because the server that would do it is down."""
+        if self.database.level < cluster_level.POSTGRESQL_REPAIR:
+            return []
+        if node:
+            return [r.node for r in self.view.replicas if r.node == node and r.state not in _RUNNING_STATES]
+        return [] if self.primary else [replica.node for replica in self.view.replicas]
+
     def report_skipped(self, report: Callable[[str], None]) -> None:
         for replica in self.view.replicas:
             if replica.state not in _RUNNING_STATES:
@@ -103,6 +112,9 @@ async def change_settings(
     servers: Servers, changes: Mapping[str, str | None], node: str, report: Callable[[str], None]
 ) -> None:
     """Set or reset parameters on all servers, or on ``node`` alone, and reload them."""
+    if stopped := servers.select_for_repair(node):
+        await _repair_settings(servers, changes, stopped, report, node_only=bool(node))
+        return
     target = servers.select(node)[0]
     if not node and not servers.database.resource.spec.shared_config:
         raise Refused(
@@ -115,9 +127,53 @@ async def change_settings(
         )
     call = postgresql_steps.change_settings(*servers.database.key, changes, node_only=bool(node))
     await call_step(servers.cluster, target, call)
+    _report_unsafe_values(changes, report)
+    await reload_servers(servers, node, report)
+
+
+def _report_unsafe_values(changes: Mapping[str, str | None], report: Callable[[str], None]) -> None:
     for warning in find_warnings({name: value for name, value in changes.items() if value is not None}, ()):
         report(msg("cli_member.warning", "warning: {message}", message=warning))
-    await reload_servers(servers, node, report)
+
+
+async def _repair_settings(
+    servers: Servers,
+    changes: Mapping[str, str | None],
+    nodes: list[str],
+    report: Callable[[str], None],
+    *,
+    node_only: bool,
+) -> None:
+    """Change the files on each node, because any of them may become the primary."""
+    call = postgresql_steps.repair_settings(*servers.database.key, changes, node_only=node_only)
+    errors = {}
+    for node in nodes:
+        try:
+            await call_step(servers.cluster, node, call)
+        except Refused as e:
+            errors[node] = str(e)
+        else:
+            report(msg("postgresql_settings.repaired", "{node}: changed; applies at the next start", node=node))
+    if len(errors) == len(nodes):
+        raise Refused(join_texts("; ", errors.values()))
+    _report_unsafe_values(changes, report)
+    for node, error in errors.items():
+        report(
+            msg(
+                "postgresql_settings.not_repaired",
+                "skipped: {cause}; repeat the command if the group starts on {node}",
+                cause=error,
+                node=node,
+            )
+        )
+    if not servers.primary and not servers.database.group.status.assignment.stopped:
+        report(
+            msg(
+                "postgresql_settings.retry_advice",
+                "to start a failed group without waiting for its next retry, run 'hasys retry {group}'",
+                group=servers.group,
+            )
+        )
 
 
 async def reload_servers(servers: Servers, node: str, report: Callable[[str], None]) -> None:

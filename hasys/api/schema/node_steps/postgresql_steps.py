@@ -111,6 +111,11 @@ def change_settings(group: str, name: str, /, changes: Mapping[str, str | None],
     """Set parameters, or reset those whose value is None."""
 
 
+@step(f"{_PREFIX} repair-settings", _CHANGES, timeout=60, in_agent=_IN_AGENT)
+def repair_settings(group: str, name: str, /, changes: Mapping[str, str | None], node_only: bool) -> None:
+    """Like :func:`change_settings`, but in the files of a server that need not run."""
+
+
 @step(f"{_PREFIX} reload", WORDS, timeout=60, in_agent=_IN_AGENT)
 def reload(group: str, name: str, /) -> PendingRestart:
     """Reload the configuration."""

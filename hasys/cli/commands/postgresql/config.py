@@ -123,7 +123,8 @@ def set_values(name: str, assignments: Sequence[str], node: str) -> None:
 def reset(name: str, parameters: Sequence[str], node: str) -> None:
     """Undo 'config set' or ALTER SYSTEM for these parameters, and reload the servers.
 
-    The value in postgresql.conf, or else the default, applies again.
+    The value in postgresql.conf, or else the default, applies again. Like 'config set', the command also works while
+    PostgreSQL is down.
     """
     if assignment := next((parameter for parameter in parameters if "=" in parameter), None):
         problem = msg("postgresql_config.invalid_name", "{name!r} is not the name of a parameter", name=assignment)

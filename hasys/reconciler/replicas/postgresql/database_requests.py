@@ -51,6 +51,7 @@ def get_handlers(node: str, databases: PostgresReplicaManager) -> Handlers:
             on_replica(postgresql_steps.backup_run, _backup_run),
             on_replica(postgresql_steps.list_settings, _list_settings),
             on_replica(postgresql_steps.change_settings, _change_settings),
+            on_replica(postgresql_steps.repair_settings, _repair_settings),
             on_replica(postgresql_steps.reload, _reload),
             on_replica(postgresql_steps.restart, _restart),
             on_replica(postgresql_steps.restore_prepare, _restore_prepare),
@@ -83,6 +84,10 @@ async def _list_settings(replica: ManagedReplica, after: str) -> SettingsPage:
 
 async def _change_settings(replica: ManagedReplica, changes: Mapping[str, str | None], node_only: bool) -> None:
     await actions.change_settings((await replica.get_replica()).context, changes, node_only=node_only)
+
+
+async def _repair_settings(replica: ManagedReplica, changes: Mapping[str, str | None], node_only: bool) -> None:
+    await replica.repair_settings(changes, node_only)
 
 
 async def _reload(replica: ManagedReplica) -> PendingRestart:

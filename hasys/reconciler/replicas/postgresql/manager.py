@@ -46,6 +46,7 @@ from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, RE
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance
+from hasys.resources.postgresql.configuration import actions, repair
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
@@ -354,6 +355,17 @@ class ManagedReplica(ReplicaRecordClient):
         self._report_status(ReplicaStatus(ReplicaState.BROKEN, error))
         if self._rebuild is not None:
             self._end_rebuild(error)
+
+    async def repair_settings(self, changes: Mapping[str, str | None], node_only: bool) -> None:
+        """Change the settings of a server that may be down, and try a broken standby again. Raises ``HasysError``."""
+        try:
+            replica = await self.get_replica()
+        except PermanentError:
+            async with repair.without_settings(self.cluster_name, self._context.node, changes):
+                replica = await self.get_replica()
+        await actions.repair_settings(replica.context, changes, node_only=node_only)
+        if self._last_report.state == ReplicaState.BROKEN.value and self._rebuild is None:
+            self._attempt.cancel()
 
     # ------------------------------------------------------------ rebuild
     async def rebuild(self) -> None:

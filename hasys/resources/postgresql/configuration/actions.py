@@ -1,4 +1,4 @@
-"""The actions that ``hasys postgresql config``, ``reload`` and ``restart`` request of one running replica.
+"""The actions that ``hasys postgresql config``, ``reload`` and ``restart`` request of one replica.
 
 Every function raises ``HasysError`` on failure.
 """
@@ -63,13 +63,7 @@ _OVERRIDE_REASONS = {
 @asynccontextmanager
 async def _connect(context: ReplicaContext) -> AsyncIterator[Session]:
     if context.status.state not in SERVING_STATES:
-        raise Refused(
-            msg(
-                "postgresql_config.not_serving",
-                "the replica is {state}; try again when 'hasys postgresql status' shows it running",
-                state=context.status.state.value,
-            )
-        )
+        raise Refused(_not_serving_message(context))
     session = Session(context.cluster)
     try:
         yield session
@@ -117,35 +111,11 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
     The values go to this node's own file, or else to postgresql.auto.conf. ``ALTER SYSTEM`` is not used: it takes one
     parameter at a time, and accepts libraries without which the server can no longer start.
     """
-    sharing, settings = context.config_sharing, context.settings
+    sharing = context.config_sharing
     async with _connect(context) as session:
         if not node_only and context.status.state is not ReplicaState.PRIMARY:
             raise Refused(msg("postgresql_config.not_primary", "the replica is no longer the primary; try again"))
-        forced = await context.cluster.threads.run(settings.forced_names)
-        for name, value in changes.items():
-            _check_is_changeable(context, name, value, forced, node_only=node_only)
-        snapshot = await sharing.read_files()
-        file_set, node_text = snapshot.file_set, snapshot.node_text
-        for name in (name for name, value in changes.items() if value is None and name not in snapshot.values):
-            if "." not in name and await session.query_value("select current_setting($1, true)", name) is None:
-                raise Refused(_invalid_name_message(name))
-        if node_only:
-            path, text = settings.node_file, with_values(node_text, dict(changes))
-            node_text = text
-        else:
-            auto = file_set.files.get(AUTO, ConfigFile(FileKind.SETTINGS, ""))
-            path, text = context.cluster.data / AUTO, with_values(auto.text, dict(changes))
-            file_set = replace(file_set, files=file_set.files | {AUTO: replace(auto, text=text)})
-        # PostgreSQL checks only the last value of a parameter, which is either the node's or the shared one.
-        lines = [*file_set.lines, *file_set.auto_lines, *split_lines(node_text)]
-        for checked in dict.fromkeys((tuple(lines), tuple(local_files.effective_lines(file_set, node_text)))):
-            if error := await context.cluster.threads.run(validation.find_settings_error, settings, checked):
-                raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
-        if error := await _find_slot_conflict(context, local_files.effective_lines(file_set, node_text)):
-            raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
-        if await sharing.read_files() is not snapshot:
-            raise Refused(msg("postgresql_config.concurrent", "the configuration has just been changed; try again"))
-        await context.cluster.threads.run(settings.replace_user_text, path, text)
+        await _write_checked_values(context, changes, node_only=node_only)
         if node_only:
             await config_maintenance.refresh_config(context, session)  # This includes a file that is new.
         else:
@@ -153,8 +123,51 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
             await sharing.publish(session, now=True)
 
 
+async def repair_settings(context: ReplicaContext, changes: Mapping[str, str | None], *, node_only: bool) -> None:
+    """Like :func:`change_settings`, but without a server. The change stays if this node becomes the primary."""
+    if context.status.state in (ReplicaState.COPYING, ReplicaState.REWINDING):
+        raise Refused(_not_serving_message(context))
+    try:
+        await _write_checked_values(context, changes, node_only=node_only)
+        await context.config_sharing.record_repair({} if node_only else changes)
+    except OSError as e:
+        raise TemporaryError(concat(context.cluster.config.parent, ": ", e)) from None
+    if context.server.is_running() and not context.server.is_starting:
+        context.server.reload()
+
+
+async def _write_checked_values(context: ReplicaContext, changes: Mapping[str, str | None], *, node_only: bool) -> None:
+    sharing, settings = context.config_sharing, context.settings
+    forced = await context.cluster.threads.run(settings.forced_names)
+    for name, value in changes.items():
+        _check_is_changeable(context, name, value, forced, node_only=node_only)
+    snapshot = await sharing.read_files()
+    file_set, node_text = snapshot.file_set, snapshot.node_text
+    for name in (name for name, value in changes.items() if value is None and name not in snapshot.values):
+        if "." not in name and not await context.cluster.threads.run(validation.is_parameter, settings, name):
+            raise Refused(_invalid_name_message(name))
+    if node_only:
+        path, text = settings.node_file, with_values(node_text, dict(changes))
+        node_text = text
+    else:
+        auto = file_set.files.get(AUTO, ConfigFile(FileKind.SETTINGS, ""))
+        path, text = context.cluster.data / AUTO, with_values(auto.text, dict(changes))
+        file_set = replace(file_set, files=file_set.files | {AUTO: replace(auto, text=text)})
+    # PostgreSQL checks only the last value of a parameter, which is either the node's or the shared one.
+    lines = [*file_set.lines, *file_set.auto_lines, *split_lines(node_text)]
+    shared_last = lines if node_only else local_files.effective_lines(file_set, node_text)
+    for checked in dict.fromkeys((tuple(lines), tuple(shared_last))):
+        if error := await context.cluster.threads.run(validation.find_settings_error, settings, checked):
+            raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
+    if error := await _find_slot_conflict(context, local_files.effective_lines(file_set, node_text)):
+        raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
+    if await sharing.read_files() is not snapshot:
+        raise Refused(msg("postgresql_config.concurrent", "the configuration has just been changed; try again"))
+    await context.cluster.threads.run(settings.replace_user_text, path, text)
+
+
 async def _find_slot_conflict(context: ReplicaContext, lines: Sequence[str]) -> str:
-    if context.status.state is not ReplicaState.PRIMARY:
+    if context.status.state in (ReplicaState.IN_SYNC, ReplicaState.FOLLOWING):
         return ""
     return await context.cluster.threads.run(validation.find_slot_conflict, context.settings, lines)
 
@@ -181,6 +194,14 @@ def _check_is_changeable(
         raise Refused(
             msg("postgresql_config.per_node", "{name} is set on each server separately; add --node", name=name)
         )
+
+
+def _not_serving_message(context: ReplicaContext) -> str:
+    return msg(
+        "postgresql_config.not_serving",
+        "the replica is {state}; try again when 'hasys postgresql status' shows it running",
+        state=context.status.state.value,
+    )
 
 
 def _invalid_name_message(name: str) -> str:

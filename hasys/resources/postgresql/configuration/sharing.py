@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -78,6 +78,8 @@ class ConfigSharing:
         self._must_catch_up = False
         self._node_values_before_clone: dict[str, str] = {}
         self._has_refused = False
+        self.has_failed_start = False
+        """Whether the server has failed to start since this node last installed or published its files."""
         self.error = ""
         """The reason why this node's files and the shared configuration differ, if they do."""
 
@@ -148,6 +150,7 @@ class ConfigSharing:
         if publication != stored:
             await session.query(store_statement(publication.encrypt(context.password)))
         await self._save_state(replace(state, publication=publication, outdated=""))
+        self.has_failed_start = False
         if parent is not None and publication is not parent:
             changes = merging.describe_changes(local_files.layout_of(context.settings), parent.files, files)
             more = f" (+{len(changes) - MAX_LISTED})" if len(changes) > MAX_LISTED else ""
@@ -215,7 +218,9 @@ class ConfigSharing:
     async def _catch_up(self, stored: Publication | None) -> None:
         installed = (await self._load_state()).publication
         latest = installed if stored is None or (installed is not None and installed.includes(stored)) else stored
-        if latest is not None and not await self._install(latest):
+        # Files that differ from a publication with which this node cannot start are the user's repair of it.
+        is_repair = latest is installed and self.has_failed_start
+        if latest is not None and not is_repair and not await self._install(latest) and latest is not installed:
             await self._save_state(replace(await self._load_state(), outdated=_digest(await self.read_files())))
         self._must_catch_up = False
 
@@ -289,6 +294,24 @@ class ConfigSharing:
         return found
 
     # ------------------------------------------------------------ both roles
+    async def record_repair(self, changes: Mapping[str, str | None]) -> None:
+        """Record a change of postgresql.auto.conf that no primary could publish. Raise ``OSError`` on failure.
+
+        The record succeeds the publication in the WAL, which a promotion would otherwise install again.
+        """
+        async with self._lock:
+            context, state = self._context, await self._load_state()
+            if not self.is_enabled or (parent := state.publication) is None:
+                return
+            if changes:
+                auto = replace(parent.files[AUTO], text=with_values(parent.files[AUTO].text, dict(changes)))
+                publication = Publication.create(context.node, {**parent.files, AUTO: auto}, parent)
+                state = replace(state, publication=publication)
+            snapshot = await self.read_files()
+            state, _ = await self._threads.run(installation.apply_node_overrides, context.settings, snapshot, state)
+            await self._save_state(state)
+            self._handled = None
+
     async def _install(self, publication: Publication) -> bool:
         """Install a publication and reload the server. Return False if this node cannot use it."""
         context = self._context
@@ -310,7 +333,7 @@ class ConfigSharing:
         if is_changed and context.server.is_running() and not context.server.is_starting:
             context.server.reload()
         await self._save_state(state)
-        self.error = ""
+        self.error, self.has_failed_start = "", False
         return True
 
     def _is_handled(self, snapshot: Snapshot, stored: Publication | None, *, is_primary: bool) -> bool:

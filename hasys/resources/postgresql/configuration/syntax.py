@@ -60,6 +60,11 @@ def last_values(lines: Iterable[str]) -> dict[str, str]:
     return {item.name: item.value for item in assignments if item.name not in INCLUDE_DIRECTIVES}
 
 
+def is_true(value: str) -> bool:
+    """Return whether PostgreSQL reads a Boolean value as true. It accepts every unambiguous prefix."""
+    return value.lower() in ("on", "1", "t", "tr", "tru", "true", "y", "ye", "yes")
+
+
 def with_values(text: str, values: dict[str, str | None]) -> str:
     """Return a file in which these parameters have new values. The value None removes a parameter."""
     kept = [line for line in split_lines(text) if not (item := parse_assignment(line)) or item.name not in values]

@@ -12,6 +12,7 @@ from hasys.model.coded_messages import msg, program_output
 from hasys.resources.postgresql.atomic_file_io import make_runtime_directory, write_file
 from hasys.resources.postgresql.configuration.file_set import FileKind
 from hasys.resources.postgresql.configuration.syntax import join_lines, last_values
+from hasys.resources.postgresql.configuration.trial_start import find_start_error
 from hasys.resources.postgresql.local_instance_discovery import (
     SETTING_TIMEOUT_SECONDS,
     PostgresCluster,
@@ -22,7 +23,12 @@ from hasys.resources.postgresql.slots.files import read_states
 from hasys.resources.postgresql.sql_session import Session
 from hasys.util import commands
 
-_LIBRARY_SETTINGS = ("shared_preload_libraries", "session_preload_libraries", "archive_library")
+_LIBRARY_SETTINGS = (
+    "shared_preload_libraries",
+    "session_preload_libraries",
+    "local_preload_libraries",
+    "archive_library",
+)
 _FILE_SETTINGS = ("ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file")
 """The shared settings that name a file without which the server does not start."""
 _LIBRARY_DIRECTORIES = ("lib", "lib/postgresql", "lib64/pgsql", "lib64", "lib/pgsql")
@@ -39,7 +45,11 @@ def find_settings_error(settings: ManagedConfig, lines: Sequence[str]) -> str:
 
     Raise ``OSError`` if the check cannot be made.
     """
-    return _parse_with_server(settings, lines) or _find_missing_file(settings.cluster, last_values(lines))
+    return (
+        _parse_with_server(settings, lines)
+        or _find_missing_file(settings.cluster, last_values(lines))
+        or find_start_error(settings, lines)
+    )
 
 
 def find_slot_conflict(settings: ManagedConfig, lines: Sequence[str]) -> str:
@@ -66,6 +76,11 @@ def find_slot_conflict(settings: ManagedConfig, lines: Sequence[str]) -> str:
             names=", ".join(sorted(slots)),
         )
     return ""
+
+
+def is_parameter(settings: ManagedConfig, name: str) -> bool:
+    """Return whether PostgreSQL has a built-in parameter with this name. The call blocks."""
+    return _query_server(settings, (), name).status == 0
 
 
 def _query_server(settings: ManagedConfig, lines: Sequence[str], name: str) -> commands.Result:
@@ -109,6 +124,8 @@ def _find_missing_file(cluster: PostgresCluster, values: Mapping[str, str]) -> s
     for name in _LIBRARY_SETTINGS:
         for library in (item.strip().strip('"') for item in _LIST_ITEM.findall(values.get(name, ""))):
             search_path = [""] if "/" in library else values.get("dynamic_library_path", "$libdir").split(":")
+            if name == "local_preload_libraries" and "/" not in library:
+                search_path = ["$libdir/plugins"]
             paths = (os.path.join(item, library).replace("$libdir", str(directory)) for item in search_path)
             if not any(Path(cluster.data, path + suffix).is_file() for path in paths for suffix in ("", ".so")):
                 return msg(

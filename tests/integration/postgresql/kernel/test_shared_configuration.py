@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.resources.postgresql.configuration import actions, monitor, sharing
+from hasys.resources.postgresql.configuration import actions, monitor, sharing, validation
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.v1 import objects_pb2 as pb
@@ -249,6 +249,7 @@ async def test_the_configuration_is_published_again_after_the_hasys_role_lost_it
         ({"work_memo": None}, "not the name"),
         ({"shared_preload_libraries": "pg_stat_statements, nonexistent"}, "nonexistent"),
         ({"shared_preload_libraries": '"pg_prewarm,pg_stat_statements"'}, "not installed"),
+        ({"ssl_ciphers": "TLS_AES_256_GCM_SHA384"}, "cipher"),
         ({"fsync": "off"}, "power loss"),
         ({"port": "5433"}, "stop the group"),
         ({"ssl_cert_file": "x"}, "--node"),
@@ -276,8 +277,11 @@ async def test_a_file_that_the_server_cannot_read_is_not_published(tmp_path: Pat
 
 
 @pytest.mark.deep
-async def test_a_value_that_prevents_the_start_of_a_standby_is_corrected_on_the_primary() -> None:
-    """PostgreSQL detects this error only when it starts."""
+async def test_a_value_that_prevents_the_start_of_a_standby_is_corrected_on_the_primary(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The value stands for an error that a trial start misses."""
+    monkeypatch.setattr(validation, "find_start_error", lambda settings, lines: "")
     async with shared_pair() as env:
         first, second = env.nodes
         await actions.change_settings(first.replica.context, {"superuser_reserved_connections": "99"}, node_only=False)
@@ -319,3 +323,30 @@ async def test_a_limit_that_is_reset_to_its_default_applies_although_a_failover_
         await actions.restart(first.replica.context, first.primary_peer(), wait_for_limits=True)
         assert [await node.query_value("show max_prepared_transactions") for node in env.nodes] == ["0", "0"]
         await env.wait_until(lambda: not any(report(node).pending_restart for node in env.nodes))
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("by_hand", [False, True])
+async def test_a_repair_while_no_server_starts_survives_the_promotion_of_the_standby(
+    by_hand: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The value stands for an error that a trial start misses."""
+    monkeypatch.setattr(validation, "find_start_error", lambda settings, lines: "")
+    async with shared_pair() as env:
+        first, second = env.nodes
+        await actions.change_settings(first.replica.context, {"ssl_ciphers": "nonsense"}, node_only=False)
+        await wait_until_shared(env)
+        await first.power_off()
+        await second.power_off()
+        await second.start_standby()
+        await env.wait_until(lambda: second.state is ReplicaState.BROKEN)
+        if by_hand:
+            (second.data / "postgresql.auto.conf").write_text("")
+        else:
+            await actions.repair_settings(second.replica.context, {"ssl_ciphers": None}, node_only=False)
+            await second.power_off()
+        await env.promote(second)
+        await actions.reload(second.replica.context, None)
+        await rejoin(env, first)
+        for node in env.nodes:
+            assert "ssl_ciphers" not in (node.data / "postgresql.auto.conf").read_text()
