@@ -50,10 +50,9 @@ async def archive_pending_wal(context: ReplicaContext, upstream: UpstreamState) 
         inherited = [name for name in names if _is_on_upstream(name, upstream)]
         await threads.run(_mark_done, context.cluster, inherited)
         names = [name for name in names if name not in inherited]
-    command = await threads.run(_archive_command, context.cluster) if names else None
+    command = await find_archive_command(context) if names else None
     if command is None:
         return
-    command = command or await threads.run(context.settings.prepare_archive_command)  # A reboot removes its file.
     context.set_state(
         ReplicaState.STARTING, msg("postgresql.archiving_wal", "archiving the WAL that this node wrote as the primary")
     )
@@ -61,14 +60,7 @@ async def archive_pending_wal(context: ReplicaContext, upstream: UpstreamState) 
     deadline = anyio.current_time() + TOTAL_TIMEOUT_SECONDS
     for name in names if command else ():
         started = anyio.current_time()
-        argv = (
-            "-c",
-            'cd "$1" && exec /bin/sh -c "$2"',
-            "hasys-archive",
-            str(context.cluster.data),
-            expand_placeholders(command, name),
-        )
-        if await context.server.run_tool("/bin/sh", *argv, timeout=COMMAND_TIMEOUT_SECONDS):
+        if await archive_file(context, command, name):
             failures += 1
         else:
             await threads.run(_mark_done, context.cluster, [name])
@@ -83,6 +75,20 @@ async def archive_pending_wal(context: ReplicaContext, upstream: UpstreamState) 
         )
         await threads.run(context.quarantine_writer.save_wal, reason, remaining, _INSTRUCTIONS)
         await threads.run(_mark_done, context.cluster, remaining)
+
+
+async def find_archive_command(context: ReplicaContext) -> str | None:
+    """Like :func:`_archive_command`, but also after a reboot, which removes the file with the command of hasys."""
+    command = await context.cluster.threads.run(_archive_command, context.cluster)
+    return await context.cluster.threads.run(context.settings.prepare_archive_command) if command == "" else command
+
+
+async def archive_file(context: ReplicaContext, command: str, name: str) -> str:
+    """Run ``archive_command`` for a file of a stopped server. Return an error message, or "" on success."""
+    # In asynchronous mode, pgBackRest pushes all files that are marked as ready, and no others.
+    script = 'cd "$1" && PGBACKREST_ARCHIVE_ASYNC=n exec /bin/sh -c "$2"'
+    argv = ("-c", script, "hasys-archive", str(context.cluster.data), expand_placeholders(command, name))
+    return await context.server.run_tool("/bin/sh", *argv, timeout=COMMAND_TIMEOUT_SECONDS)
 
 
 def pending_files(cluster: PostgresCluster, upstream: UpstreamState) -> list[str]:

@@ -24,6 +24,7 @@ from hasys.resources.postgresql.config_maintenance import (
 )
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind, parse_history
 from hasys.resources.postgresql.failover_catch_up import catch_up_and_claim, report_possible_loss
+from hasys.resources.postgresql.full_wal_disk import free_wal_space
 from hasys.resources.postgresql.hasys_login_role import ensure_login, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.primary_connection_probe import wait_until_unreachable
@@ -168,6 +169,7 @@ class PrimaryRole:
             await context.server.ensure_stopped()
             await context.cluster.threads.run(context.cluster.refresh)
             await context.cluster.threads.run(self._check_data_is_promotable, record)
+            context.wal_obstacle = await free_wal_space(context) if record.primary else ""
             await context.cluster.threads.run(context.settings.write_persistent)
             await context.cluster.threads.run(context.settings.disable_autostart)
             await context.cluster.threads.run(unlogged_table_preservation.hide_init_forks, context.cluster)

@@ -250,24 +250,27 @@ class PostgresReplica:
             result = await self._diagnose_and_kill_server(e, may_kill)
         except OSError as e:
             context.set_state(ReplicaState.CRASHED, str(e))
+            await self._check_disk_space(str(e))
             raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
         except HasysError as e:
             context.set_state(ReplicaState.BROKEN if isinstance(e, PermanentError) else context.status.state, str(e))
             raise
         context.set_state(ReplicaState.CRASHED, result.cause)
-        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
+        await self._check_disk_space(result.cause)
+        return result
+
+    async def _check_disk_space(self, cause: str) -> None:
+        """Raise ``TemporaryError`` if the disk of a server that has failed with ``cause`` is full."""
+        context = self._context
+        obstacle, context.wal_obstacle = context.wal_obstacle, ""
+        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS), suppress(OSError):
             if full_dir := await to_thread.run_sync(
                 data_directories.find_full_directory, context.cluster, abandon_on_cancel=True
             ):
-                raise TemporaryError(
-                    msg(
-                        "postgresql.disk_full",
-                        "{cause}; the disk that holds {path} is full",
-                        cause=result.cause,
-                        path=full_dir,
-                    )
+                message = msg(
+                    "postgresql.disk_full", "{cause}; the disk that holds {path} is full", cause=cause, path=full_dir
                 )
-        return result
+                raise TemporaryError(concat(message, "; ", obstacle) if obstacle else message)
 
     async def _diagnose_and_kill_server(self, error: QueryFailed, may_kill: Callable[[], bool]) -> ServiceExit:
         """Return why the server did not answer. If it is still running it is useless, so kill it."""

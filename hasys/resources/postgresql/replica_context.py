@@ -42,6 +42,8 @@ class ReplicaContext:
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
     details: ReplicaDetails = field(default_factory=ReplicaDetails)
     staged_slots: StagedSlots = field(default_factory=StagedSlots)
+    wal_obstacle: str = ""
+    """Why the full WAL disk could not be freed before the last start as the primary."""
 
     @cached_property
     def backups(self) -> BackupState:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
@@ -23,6 +24,7 @@ from hasys.resources.postgresql import (
     rewind_and_clone,
     unlogged_table_preservation,
 )
+from hasys.resources.postgresql.backup.standby import primary_report
 from hasys.resources.postgresql.config_maintenance import (
     is_overridden,
     refresh_standby_config,
@@ -31,6 +33,7 @@ from hasys.resources.postgresql.config_maintenance import (
 from hasys.resources.postgresql.configuration.repair import explain_failed_start
 from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.divergence import PreservationScope
+from hasys.resources.postgresql.full_wal_disk import free_wal_space
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.locales import find_missing_locale
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState, UpstreamUnavailable
@@ -41,6 +44,7 @@ from hasys.resources.postgresql.replication_decisions import (
     choose_rejoin_method,
     is_ancestor,
     is_wal_removed,
+    was_promoted_outside_hasys,
 )
 from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
@@ -217,6 +221,8 @@ class StandbyRole:
             self._shares_history_with_primary, control, marker, peer, primary
         ):
             control = None
+        if control is not None:
+            await self._free_wal_space(control, marker, primary)
         await context.config_sharing.receive_from(peer)
         method = RejoinMethod.CLONE if self._wal_removed else choose_rejoin_method(control, marker, primary)
         if self._rebuilt:
@@ -241,6 +247,21 @@ class StandbyRole:
             )
         elif await self._request_permission_to_modify(peer, primary):
             await self._rewind_or_clone(peer, primary, method, marker, self._clone_reason(control, marker.note))
+
+    async def _free_wal_space(
+        self, control: control_data.ControlData, marker: ReplicaMarker, primary: UpstreamState
+    ) -> None:
+        """Free a full WAL disk, unless a rewind or the quarantine may need WAL from before the last checkpoint."""
+        context, before = self._context, math.inf
+        if (
+            self._is_data_unmanaged(marker)
+            or was_promoted_outside_hasys(control, marker)
+            or not is_ancestor(control.timeline, control.checkpoint + 1, primary)
+        ):
+            return
+        if context.get_spec().HasField("backup"):  # Two servers must not push the same file at the same time.
+            before = max(primary.oldest_lsn, primary_report(context, self._store).archived_position)
+        await free_wal_space(context, before)
 
     async def _resume_streaming(self, peer: Peer, primary: UpstreamState, marker: ReplicaMarker) -> None:
         """Start streaming with the data as it is."""

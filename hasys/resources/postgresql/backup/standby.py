@@ -32,7 +32,7 @@ async def support_backups(context: ReplicaContext, store: ReplicaRecordStore) ->
     await role_loop.run_backup_tasks(context, STREAMING_STATES, create_tasks)
 
 
-def _primary_report(context: ReplicaContext, store: ReplicaRecordStore) -> pb.PostgreSQLBackupStatus:
+def primary_report(context: ReplicaContext, store: ReplicaRecordStore) -> pb.PostgreSQLBackupStatus:
     """Return the primary's report, or an empty one if it concerns another repository."""
     report = context.backups.get_reports().get(store.record.primary, pb.CopyStatus()).postgresql.backup
     return report if report.location == context.backups.report.location else pb.PostgreSQLBackupStatus()
@@ -42,7 +42,7 @@ async def _retain_unarchived_wal(context: ReplicaContext, store: ReplicaRecordSt
     while True:
         if context.status.state in STREAMING_STATES:
             with closing(Session(context.cluster)) as session, suppress(QueryFailed):  # The role reports a failure.
-                position = _primary_report(context, store).archived_position
+                position = primary_report(context, store).archived_position
                 await archive_slot.retain_wal_from(context, session, position)
         await anyio.sleep(role_loop.CHECK_SECONDS)
 
@@ -51,7 +51,7 @@ async def _check_repository(context: ReplicaContext, store: ReplicaRecordStore, 
     """Warn if this node could not archive after a failover."""
     state = context.backups
     while True:
-        if not (system := _primary_report(context, store).system):  # The stanza may not exist yet.
+        if not (system := primary_report(context, store).system):  # The stanza may not exist yet.
             await anyio.sleep(role_loop.POLL_SECONDS)
             continue
         state.report.system = system

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
@@ -13,6 +14,7 @@ from hasys.model.errors import HasysError
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import hung_disk_probe
 from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.integration.postgresql.kernel.backup_helpers import Repository, write_segments
 from tests.integration.postgresql.kernel.environment import (
     SKIP_REASON,
     BackgroundWrite,
@@ -127,3 +129,30 @@ async def test_primary_with_a_full_disk_fails_over_without_a_restart_loop(pair: 
     await first.start_standby()
     filler.unlink()
     await pair.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("fails_over", [False, True])
+async def test_full_wal_disk_recovers_when_the_archive_returns(pair: Environment, fails_over: bool) -> None:
+    first, second = pair.nodes
+    repository = Repository(pair)
+    repository.enable()
+    await repository.wait_for_event(first, "BackupCompleted")
+    with repository.unmounted():
+        await write_segments(first, range(90))
+        await first.query("checkpoint")
+        await pair.wait_for_sync_standby(first, second)
+        await first.power_off()
+        _run("fallocate", "-l", shutil.disk_usage(first.data).free, first.data.parent / "filler")
+        if not fails_over:
+            await first.start_primary()
+            await pair.wait_until(lambda: not first.has_role)
+            assert has_message(str(first.exits[-1]), "postgresql.wal_archive_unavailable")
+            await first.stop(force=True)
+    primary, standby = (second, first) if fails_over else (first, second)
+    await pair.promote(primary)
+    await repository.wait_until_archived()
+    await primary.query("checkpoint")
+    await standby.start_standby()
+    await pair.wait_for_sync_standby(primary, standby)
+    assert await repository.restore_rows() == list(range(90))
