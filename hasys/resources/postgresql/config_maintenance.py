@@ -56,15 +56,11 @@ async def refresh_primary_config_forever(context: ReplicaContext) -> NoReturn:
     """Refresh the settings until cancelled. This is a separate task because it reads the WAL disk, which may hang."""
     while True:
         await anyio.sleep(REFRESH_SECONDS)
-        session = Session(context.cluster)
-        try:
-            with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
-                uses_start_lock = context.settings.keeps_role_out_of_backups()  # The settings must change first.
-                await refresh_config(context, session)
-                if uses_start_lock:
-                    await _replace_standby_signal(context)
-        finally:
-            session.close()
+        with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
+            uses_start_lock = context.settings.keeps_role_out_of_backups()  # The settings must change first.
+            await refresh_config(context, context.server.shared_session)
+            if uses_start_lock:
+                await _replace_standby_signal(context)
 
 
 async def _replace_standby_signal(context: ReplicaContext) -> None:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from anyio import to_thread
@@ -49,6 +51,10 @@ _DISABLE_TRANSACTION_TIMEOUT = (
     "select set_config('transaction_timeout', '0', false) where current_setting('transaction_timeout', true) <> '0'"
 )
 """A connection option cannot do this, because the other server may have a version that lacks the parameter."""
+_CONNECTION_FAILED = 2
+"""The exit status of ``psql``."""
+_SERVER_MESSAGE = re.compile(r"\S: {2}\S")
+"""The separator after the severity of a message from the server, which may be in any language."""
 _STATE_QUERY = """
 with here as (
   select case when not pg_is_in_recovery() then substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) end as line,
@@ -57,6 +63,7 @@ with here as (
 select json_build_object(
   'system', (select system_identifier::text from pg_control_system()),
   'version', current_setting('server_version_num')::int / 10000,
+  'full', exists (select from pg_stat_activity where pid = pg_backend_pid() and backend_type = 'walsender'),
   'recovers', pg_is_in_recovery(),
   'settled', (select timeline_id from pg_control_checkpoint()),
   'names', current_setting('synchronous_standby_names'),
@@ -114,6 +121,8 @@ class UpstreamState:
     """The names at the top level of the primary's data directory."""
     slots: frozenset[str] = frozenset()
     """The names of the primary's valid replication slots."""
+    is_full: bool = False
+    """Whether the primary had no ordinary connection left for this query."""
 
 
 async def query_state(
@@ -209,10 +218,15 @@ def _query_state(
 def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password: str, sql: str, timeout: float) -> str:
     """Run ``sql`` on the primary and return the last line of the result."""
     environment = {**libpq_environment(password), "PGAPPNAME": application_name, "PATH": "/usr/bin:/bin", "LC_ALL": "C"}
-    argv = [*cluster.command("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
-    argv += ["-c", _DISABLE_TRANSACTION_TIMEOUT, "-c", sql]
+    argv = [*cluster.command("psql"), "-XAtqw", "-c", _DISABLE_TRANSACTION_TIMEOUT, "-c", sql, "-d"]
+    target = f"{conninfo(cluster, peer)} dbname=postgres"
+    run = partial(commands.run, timeout=timeout, check=False, environment=environment, cwd="/")
     try:
-        result = commands.run(argv, timeout=timeout, check=False, environment=environment, cwd="/")
+        result = run([*argv, target])
+        if result.status == _CONNECTION_FAILED and _SERVER_MESSAGE.search(result.stderr):
+            # A WAL sender runs SQL too, and does not count against max_connections.
+            retried = run([*argv, f"{target} replication=database"])
+            result = result if retried.status else retried
     except commands.CommandTimeout:
         raise UpstreamUnavailable(
             msg(
@@ -253,6 +267,7 @@ def _parse_state(reply: Mapping[str, Any]) -> UpstreamState:
         has_asynchronous_commits=bool(reply["asynchronous"]),
         files=frozenset(map(_decode_path, reply["files"])),
         slots=frozenset(reply["slots"]),
+        is_full=bool(reply["full"]),
     )
 
 

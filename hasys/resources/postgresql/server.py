@@ -32,7 +32,7 @@ from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker, f
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
-from hasys.resources.postgresql.sql_session import QueryFailed, Session, session_settings
+from hasys.resources.postgresql.sql_session import QueryFailed, Session, SharedSession, session_settings
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.util.waiting import Attempts
 
@@ -81,9 +81,11 @@ class PostgresServer:
         self.paths = paths
         self.session = Session(cluster)
         self.sync_session = Session(cluster, synchronous=True)
-        """A session whose commits wait like those of clients.
+        """A session whose commits wait like those of clients."""
+        self.shared_session = SharedSession(cluster)
+        """The session for the settings and the archive, whose tasks run beside the role.
 
-        Both sessions connect at startup, because clients may use up all connection slots later.
+        All three sessions connect at startup, because clients may use up all connection slots later.
         """
         self.tool_output = ""
         """The output of the last tool that was run."""
@@ -263,7 +265,7 @@ class PostgresServer:
             await self._poll_recovery_progress(on_progress)
         if self.is_starting:  # Connect before clients take all slots.
             self.is_starting = False
-            for session in (self.session, self.sync_session):
+            for session in (self.session, self.sync_session, self.shared_session):
                 with suppress(QueryFailed):
                     await session.query("select")
         return True
@@ -277,6 +279,7 @@ class PostgresServer:
         for session in (self.session, self.sync_session):
             if not await session.query_value(_IS_SUPERUSER_QUERY):
                 session.close()
+                self.shared_session.close()
                 await session.query("select")
 
     @property
@@ -286,6 +289,7 @@ class PostgresServer:
 
     def set_login_role(self, role: str) -> None:
         """Log in as ``role`` from the next query on."""
+        self.shared_session.close()
         for session in (self.session, self.sync_session):
             session.close()
             session.role = role
@@ -387,6 +391,7 @@ class PostgresServer:
         self.is_starting = False
         self.session.close()
         self.sync_session.close()
+        self.shared_session.close()
 
     async def ensure_stopped(self) -> None:
         """Stop every server on this data and remove stale lock files, as is required before files are changed.

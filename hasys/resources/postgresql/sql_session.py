@@ -146,3 +146,15 @@ class Session:
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.terminate()
+
+
+class SharedSession(Session):
+    """A session for several tasks, whose queries take turns. They must not open a transaction."""
+
+    def __init__(self, cluster: PostgresCluster) -> None:
+        super().__init__(cluster)
+        self._lock = anyio.Lock()
+
+    async def query(self, sql: str, *values: object, timeout: float = QUERY_TIMEOUT_SECONDS) -> list[Any]:
+        async with self._lock:
+            return await super().query(sql, *values, timeout=timeout)

@@ -66,6 +66,8 @@ PACKAGE_UPDATE_SECONDS = 30.0
 """The time that an update of the PostgreSQL package may take."""
 MISSING_WAL_SECONDS = 3.0
 """The time that recovery waits for one WAL segment before the primary is asked whether it still has it."""
+MIN_CONNECTION_WAIT_SECONDS, CLONE_BYTES_PER_SECOND = 10.0, 100e6
+"""The shortest wait of a rewind for a free connection, and the assumed speed of a clone."""
 _WAITING_FOR_SEGMENT = re.compile(r"waiting for [0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})")
 _DIGITS = re.compile(r"[0-9A-F/]+")
 _STANDBY_STATUS_QUERY = """
@@ -142,6 +144,8 @@ class StandbyRole:
         """The time since which the running executable has differed from the installed one."""
         self._may_have_marker = True
         """Whether a marker file may exist next to the data directory."""
+        self._clone_at: float | None = None
+        """The time at which a rewind stops waiting for a free connection."""
         self._rebuilt = False
         """Whether the replica was rewound or cloned and has not streamed yet.
 
@@ -245,8 +249,25 @@ class StandbyRole:
                     node=peer.name,
                 ),
             )
+        elif method is RejoinMethod.REWIND and primary.is_full and await self._should_wait_for_connection(peer):
+            context.set_state(
+                ReplicaState.STARTING,
+                msg(
+                    "postgresql.waiting_for_connection",
+                    "waiting for a free connection on {node}, which pg_rewind needs",
+                    node=peer.name,
+                ),
+            )
+            await anyio.sleep(RECHECK_SECONDS)
         elif await self._request_permission_to_modify(peer, primary):
             await self._rewind_or_clone(peer, primary, method, marker, self._clone_reason(control, marker.note))
+
+    async def _should_wait_for_connection(self, peer: Peer) -> bool:
+        """Return True for about as long as a clone would take, which needs no ordinary connection."""
+        if self._clone_at is None:
+            size = await remote_primary_queries.query_size(self._context.cluster, peer, self._context.password)
+            self._clone_at = anyio.current_time() + max(MIN_CONNECTION_WAIT_SECONDS, size / CLONE_BYTES_PER_SECOND)
+        return anyio.current_time() < self._clone_at
 
     async def _free_wal_space(
         self, control: control_data.ControlData, marker: ReplicaMarker, primary: UpstreamState
@@ -384,6 +405,8 @@ class StandbyRole:
             latest = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
             if latest.timeline != primary.timeline:
                 return  # The primary went down, which is no reason to discard this data.
+            if latest.is_full and await self._should_wait_for_connection(peer):
+                return
         if error:
             error = await rewind_and_clone.clone(context, peer, primary, error)
         if error:
@@ -405,7 +428,7 @@ class StandbyRole:
                     node=peer.name,
                 ),
             )
-        self._wal_removed, self._rebuilt = False, True
+        self._wal_removed, self._rebuilt, self._clone_at = False, True, None
         await context.config_sharing.receive_from(peer, after_clone=True)
         await self._slots.stage_all(peer, primary)
         await self._start_standby_server(peer)

@@ -6,10 +6,11 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
+import anyio
 import pytest
 
 from hasys.resources.adoption_records import RuntimeRecords
@@ -17,9 +18,11 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import ResourceInstance
-from hasys.resources.postgresql.local_instance_discovery import find_cluster, setpriv_prefix
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster, setpriv_prefix
 from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.util.quarantine import Quarantine
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import BIN_DIR, SKIP_REASON
 from tests.support.databases import postgresql_versions
@@ -78,3 +81,27 @@ def single_server(encoding: str = "UTF8") -> Iterator[SingleServer]:
     with tempfile.TemporaryDirectory(prefix="hasys-postgresql-") as directory:
         shutil.chown(directory, "postgres", "postgres")
         yield SingleServer(Path(directory), encoding)
+
+
+@asynccontextmanager
+async def all_connections_taken(cluster: PostgresCluster) -> AsyncIterator[None]:
+    """Take every connection that is or becomes free, as the pool of an application with a superuser's login does."""
+    sessions, is_full = [Session(cluster)], anyio.Event()
+
+    async def take() -> None:
+        async for _ in Attempts(300, 0.02):
+            try:
+                await sessions[-1].query("select", timeout=60)
+                sessions.append(Session(cluster))
+            except QueryFailed:
+                is_full.set()
+
+    try:
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(take)
+            await is_full.wait()
+            yield
+            tasks.cancel_scope.cancel()
+    finally:
+        for session in sessions:
+            session.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 
 import anyio
 
@@ -18,7 +18,7 @@ from hasys.resources.postgresql.backup.repository import Backup, Stanza, list_ar
 from hasys.resources.postgresql.backup.setup_checks import check_supported
 from hasys.resources.postgresql.backup.stanza import ensure_stanza
 from hasys.resources.postgresql.replica_context import ReplicaContext
-from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.v1 import objects_pb2 as pb
 
 MAX_REPORTED_BACKUPS = 30
@@ -71,15 +71,15 @@ class ArchiveMonitor:
             is_withheld = await cluster.threads.run(self._context.stanza_ownership.is_withheld, self._tool.spec)
             if is_withheld != self._is_withheld:
                 self._is_withheld, self._started_at, self._refresh_at = is_withheld, anyio.current_time(), -math.inf
-            with closing(Session(cluster)) as session:
-                row = (await session.query(_SERVER_QUERY))[0]
-                wal = await cluster.threads.run(
-                    archive_repair.read_primary_wal, cluster, row["timeline"], row["position"], row["segment_size"]
-                )
-                if not row["is_enabled"] or self._tool.spec.read_only or self._verified_until is not None:
-                    self._state.report.archived_position = wal.first_unarchived_position
-                self._state.set_warning("restart", "" if row["is_enabled"] else _restart_message())
-                await archive_slot.retain_wal_from(self._context, session, self._state.report.archived_position)
+            session = self._context.server.shared_session
+            row = (await session.query(_SERVER_QUERY))[0]
+            wal = await cluster.threads.run(
+                archive_repair.read_primary_wal, cluster, row["timeline"], row["position"], row["segment_size"]
+            )
+            if not row["is_enabled"] or self._tool.spec.read_only or self._verified_until is not None:
+                self._state.report.archived_position = wal.first_unarchived_position
+            self._state.set_warning("restart", "" if row["is_enabled"] else _restart_message())
+            await archive_slot.retain_wal_from(self._context, session, self._state.report.archived_position)
             if row["is_enabled"] and row["command"] != ("" if is_withheld else self._tool.archive_command()):
                 if anyio.current_time() > self._started_at + ALERT_SECONDS:
                     self.obstacle, self._refresh_at = _command_not_loaded_message(), -math.inf
@@ -158,8 +158,8 @@ class ArchiveMonitor:
         if is_first_check or any(plan.to_archive or plan.to_skip for plan in plans):
             # A switch wakes the archiver, and completes the segment with the last commits of the former primary. It has
             # no effect on an empty segment, so a record is written first.
-            with closing(Session(cluster)) as session:
-                await session.query("select pg_create_restore_point('hasys archive check'), pg_switch_wal()")
+            session = self._context.server.shared_session
+            await session.query("select pg_create_restore_point('hasys archive check'), pg_switch_wal()")
         lost = sorted({name for plan in plans for name in plan.lost})
         self.has_gap = bool(lost)
         self._verified_until = (self._verified_until or 0) if lost else wal.position

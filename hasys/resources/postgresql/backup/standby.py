@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 
 import anyio
@@ -13,7 +13,7 @@ from hasys.resources.postgresql.backup import archive_slot, file_server, role_lo
 from hasys.resources.postgresql.backup.setup_checks import check_standby
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica_context import ReplicaContext
-from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.v1 import objects_pb2 as pb
 
 STREAMING_STATES = (ReplicaState.IN_SYNC, ReplicaState.FOLLOWING)
@@ -41,9 +41,9 @@ def primary_report(context: ReplicaContext, store: ReplicaRecordStore) -> pb.Pos
 async def _retain_unarchived_wal(context: ReplicaContext, store: ReplicaRecordStore) -> None:
     while True:
         if context.status.state in STREAMING_STATES:
-            with closing(Session(context.cluster)) as session, suppress(QueryFailed):  # The role reports a failure.
+            with suppress(QueryFailed):  # The role reports a failure.
                 position = primary_report(context, store).archived_position
-                await archive_slot.retain_wal_from(context, session, position)
+                await archive_slot.retain_wal_from(context, context.server.shared_session, position)
         await anyio.sleep(role_loop.CHECK_SECONDS)
 
 

@@ -64,13 +64,10 @@ _OVERRIDE_REASONS = {
 async def _connect(context: ReplicaContext) -> AsyncIterator[Session]:
     if context.status.state not in SERVING_STATES:
         raise Refused(_not_serving_message(context))
-    session = Session(context.cluster)
     try:
-        yield session
+        yield context.server.shared_session
     except OSError as e:
         raise TemporaryError(concat(context.cluster.config.parent, ": ", e)) from None
-    finally:
-        session.close()
 
 
 async def list_settings(context: ReplicaContext) -> list[Setting]:

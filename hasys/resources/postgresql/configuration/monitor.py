@@ -32,39 +32,40 @@ POLL_SECONDS = 1.0
 REPORT_SECONDS = 5.0
 """The interval between checks of the server's settings while no file changes."""
 _PART = "config"
+_IS_FULL_QUERY = """
+select count(*) >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+  - coalesce(current_setting('reserved_connections', true)::int, 0)
+from pg_stat_activity where backend_type = 'client backend'
+"""
 _ACTIVE_STATES = (*SERVING_STATES, ReplicaState.PROMOTING)
 """A primary whose commits wait for its first standby is still promoting, and that standby needs the configuration."""
 
 
 async def monitor_configuration(context: ReplicaContext, get_primary: Callable[[], Peer | None] | None = None) -> None:
     """Run until cancelled. ``get_primary`` is given on a standby only."""
-    sharing, session = context.config_sharing, Session(context.cluster)
+    sharing, session = context.config_sharing, context.server.shared_session
     reported: tuple[Snapshot, str, str] | None = None
     report_at, has_redirected_units = 0.0, False
-    try:
-        while True:
-            await anyio.sleep(POLL_SECONDS)
-            _report_resets(context)
-            if context.status.state not in _ACTIVE_STATES:
-                session.close()
-                context.details.set(_PART, _to_details(context, pb.PostgreSQLConfig(), ()))
-                reported = None
-                continue
-            with suppress(QueryFailed):  # The role reports why the server does not answer.
-                if get_primary is not None:
-                    await sharing.receive(session, get_primary())
-                elif context.status.state is ReplicaState.PRIMARY or not await is_standby(session):
-                    await sharing.publish(session)
-                sharing.report_end_of_refusal()
-                current = await sharing.read_files(), sharing.revision, sharing.error
-                if current != reported or anyio.current_time() >= report_at:
-                    await report_configuration(context, session)
-                    reported, report_at = current, anyio.current_time() + REPORT_SECONDS
-            if not has_redirected_units:
-                await _redirect_units(context)
-                has_redirected_units = True
-    finally:
-        session.close()
+    while True:
+        await anyio.sleep(POLL_SECONDS)
+        _report_resets(context)
+        if context.status.state not in _ACTIVE_STATES:
+            context.details.set(_PART, _to_details(context, pb.PostgreSQLConfig(), ()))
+            reported = None
+            continue
+        with suppress(QueryFailed):  # The role reports why the server does not answer.
+            if get_primary is not None:
+                await sharing.receive(session, get_primary())
+            elif context.status.state is ReplicaState.PRIMARY or not await is_standby(session):
+                await sharing.publish(session)
+            sharing.report_end_of_refusal()
+            current = await sharing.read_files(), sharing.revision, sharing.error
+            if current != reported or anyio.current_time() >= report_at:
+                await report_configuration(context, session)
+                reported, report_at = current, anyio.current_time() + REPORT_SECONDS
+        if not has_redirected_units:
+            await _redirect_units(context)
+            has_redirected_units = True
 
 
 def _report_resets(context: ReplicaContext) -> None:
@@ -93,6 +94,15 @@ async def report_configuration(context: ReplicaContext, session: Session) -> Non
     is_primary = context.status.state is ReplicaState.PRIMARY
     roles = [row[0] for row in await session.query(ROLE_SETTINGS_QUERY)] if is_primary else []
     warnings = list(find_warnings(snapshot.values, roles))
+    if await session.query_value(_IS_FULL_QUERY):
+        warnings.append(
+            msg(
+                "postgresql_config.connections_exhausted",
+                "all connections are in use, so PostgreSQL refuses new clients; shrink the pools of the applications, "
+                "raise max_connections, or run 'hasys postgresql pooler {group}'",
+                group=context.quarantine_writer.group,
+            )
+        )
     if addresses := await _find_unserved_addresses(context, session):
         warnings.append(
             msg(

@@ -15,6 +15,7 @@ from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
+from tests.integration.postgresql.single_server import all_connections_taken
 from tests.proofs import proves
 
 pytestmark = [
@@ -350,3 +351,16 @@ async def test_a_repair_while_no_server_starts_survives_the_promotion_of_the_sta
         await rejoin(env, first)
         for node in env.nodes:
             assert "ssl_ciphers" not in (node.data / "postgresql.auto.conf").read_text()
+
+
+@pytest.mark.deep
+async def test_a_former_primary_rejoins_and_settings_change_while_connections_are_exhausted() -> None:
+    async with shared_pair() as env:
+        first, second = env.nodes
+        await first.power_off()
+        await env.promote(second)
+        async with all_connections_taken(second.cluster):
+            await actions.change_settings(second.replica.context, {"work_mem": "7MB"}, node_only=False)
+            await first.start_standby()
+            await env.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
+            await wait_for_value(first, "work_mem", "7MB")

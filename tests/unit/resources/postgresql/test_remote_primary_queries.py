@@ -30,6 +30,7 @@ QUERY_RESULT = {
     "asynchronous": False,
     "files": [],
     "slots": [],
+    "full": False,
 }
 
 
