@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import dataclass
 from typing import Any
 
 from hasys.model.coded_messages import msg
+from hasys.model.output_decoding import decode_output
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import remote_primary_queries
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -26,7 +28,8 @@ select json_build_object(
   'checksums', current_setting('data_checksums') = 'on',
   'segment', (select setting::bigint from pg_settings where name = 'wal_segment_size'),
   'size', (select sum(pg_tablespace_size(oid))::bigint from pg_tablespace),
-  'databases', (select json_agg(datname order by datname) from pg_database where datallowconn),
+  'databases', (select json_agg(encode(replace(datname, chr(92), repeat(chr(92), 2))::bytea, 'hex') order by datname)
+    from pg_database where datallowconn),
   'prepared', (select count(*) from pg_prepared_xacts),
   'subscriptions', (select coalesce(json_agg(subname order by subname), '[]') from pg_subscription),
   'slots', (select coalesce(json_agg(json_build_object('name', slot_name, 'logical', slot_type = 'logical',
@@ -64,6 +67,7 @@ class CatalogFacts:
     wal_segment_bytes: int
     size_bytes: int
     databases: tuple[str, ...]
+    """The stored bytes of each name, decoded like a file name. The server does not convert the name in a login."""
     prepared_transactions: int
     subscriptions: tuple[str, ...]
     slots: tuple[Slot, ...]
@@ -85,7 +89,7 @@ async def query_facts(context: ReplicaContext) -> CatalogFacts:
         has_checksums=reply["checksums"],
         wal_segment_bytes=reply["segment"],
         size_bytes=reply["size"],
-        databases=tuple(reply["databases"]),
+        databases=tuple(os.fsdecode(bytes.fromhex(name)) for name in reply["databases"]),
         prepared_transactions=reply["prepared"],
         subscriptions=tuple(reply["subscriptions"]),
         slots=tuple(Slot(**slot) for slot in reply["slots"]),
@@ -102,7 +106,7 @@ async def query_libraries(context: ReplicaContext, host: str, facts: CatalogFact
 async def query_outdated_extensions(context: ReplicaContext, host: str, facts: CatalogFacts) -> list[str]:
     """Return the extensions for which a newer version is installed, each as ``name (database)``."""
     return [
-        f"{name} ({database})"
+        f"{name} ({decode_output(os.fsencode(database))})"
         for database in facts.databases
         for name in await _query(context, host, database, _OUTDATED_EXTENSIONS_QUERY)
     ]
@@ -115,8 +119,9 @@ async def run_client(context: ReplicaContext, host: str, program: str, *args: st
     """
     cluster = context.cluster
     environment = remote_primary_queries.libpq_environment(context.password, context.cluster.version)
-    environment |= {"PGHOST": host, "PGPORT": str(cluster.port), "PGUSER": ROLE, "PGCLIENTENCODING": "UTF8"}
-    environment |= {"PGDATABASE": database} if database else {}
+    environment |= {"PGHOST": host, "PGPORT": str(cluster.port), "PGUSER": ROLE}
+    # A program that visits all databases must read their names without a conversion.
+    environment |= {"PGDATABASE": database, "PGCLIENTENCODING": "UTF8"} if database else {}
     environment["PGOPTIONS"] += " -c synchronous_commit=local"
     argv = [*await cluster.threads.run(cluster.command, program), "--no-password", *args]
     result = await async_commands.run(argv, timeout=CLIENT_TIMEOUT, check=False, environment=environment, cwd="/")
