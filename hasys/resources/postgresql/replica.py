@@ -119,6 +119,7 @@ class PostgresReplica:
                 record_event("ForeignStart", cause)
 
         server, write_probe = PostgresServer(cluster, paths, settings.main_file, on_foreign_start), WriteProbe(cluster)
+        server.is_production, server.has_managed_backups = True, lambda: get_spec().HasField("backup")
         quarantine_writer = QuarantineWriter(
             quarantine, cluster, paths.instance.group.removeprefix(REPLICA_GROUP_PREFIX), paths.instance.name
         )

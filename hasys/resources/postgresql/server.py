@@ -28,6 +28,7 @@ from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.client_hold import hold_clients
 from hasys.resources.postgresql.control_data import read_control_fields, record_single_user_run, replace_start_lock
+from hasys.resources.postgresql.environment_file import read_variables, with_variables
 from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker, find_late_connections
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
@@ -60,6 +61,8 @@ _IS_SUPERUSER_QUERY = """
 select count(*) > 0 from pg_stat_activity join pg_roles on pg_roles.oid = usesysid
 where pid = pg_backend_pid() and rolsuper
 """
+_OOM_RESET = {"PG_OOM_ADJUST_FILE": "/proc/self/oom_score_adj"}
+"""The environment with which the children of a postmaster give up its protection from the OOM killer."""
 _APPEND_TO_LOG_SCRIPT = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
 _FORWARD_OUTPUT_SCRIPT = "exec </proc/self/fd/1 >/dev/null 2>&1; systemd-cat -t postgres || exec cat"
 """Copies the pipe that is its standard output to the journal, until the last writer has exited."""
@@ -96,6 +99,9 @@ class PostgresServer:
 
         The check takes time, so it follows only a failure.
         """
+        self.is_production = False
+        """False for the temporary server of a drill or a restore, which should go first when memory runs out."""
+        self.has_managed_backups: Callable[[], bool] = bool
         self._on_foreign_start = on_foreign_start
         self._process: Process | None = None
         self._log_offset = 0
@@ -235,7 +241,9 @@ class PostgresServer:
         argv += [arg for name, value in {**limits, **settings}.items() for arg in ("-c", f"{name}={value}")]
         if self.cluster.log is not None:
             argv = ["/bin/sh", "-c", _APPEND_TO_LOG_SCRIPT, "hasys-log", str(self.cluster.log), *argv]
-        self._process = await process.start(self._build_command(argv), self.paths.cgroup, self._output_pipe())
+        argv, environment = await self._with_user_variables(argv)
+        command = self._build_command(argv, environment | (_OOM_RESET if self.is_production else {}))
+        self._process = await process.start(command, self.paths.cgroup, self._output_pipe())
         self.paths.save_record(pid=self._process.pid, started=self._process.start_ticks)
         self._last_progress = (0, ""), anyio.current_time(), anyio.current_time()
         self.is_starting = True
@@ -265,6 +273,8 @@ class PostgresServer:
             await self._poll_recovery_progress(on_progress)
         if self.is_starting:  # Connect before clients take all slots.
             self.is_starting = False
+            if self.is_production:
+                _protect_from_oom_killer(self._process.pid)
             for session in (self.session, self.sync_session, self.shared_session):
                 with suppress(QueryFailed):
                     await session.query("select")
@@ -447,12 +457,15 @@ class PostgresServer:
     ) -> str:
         """Run a PostgreSQL tool on the data of a stopped server. Return an error message, or "" on success.
 
-        Cancellation kills the tool.
+        Without ``environment``, the tool gets that of the server. Cancellation kills the tool.
         """
         output_file = self.paths.output_file()
         self.paths.outputs.drain_pipe_to_file(output_file)
         offset = output_files.file_size(output_file)
-        command = self._build_command([self.cluster.program(tool), *args], environment)
+        argv = [self.cluster.program(tool), *args]
+        if environment is None:
+            argv, environment = await self._with_user_variables(argv)
+        command = self._build_command(argv, environment)
         if statements:
             pipe_prefix = ("/bin/sh", "-c", 'printf "%s\\n" "$STATEMENTS" | exec "$@"', "hasys-type")
             environment = {**command.environment, "STATEMENTS": statements}
@@ -476,6 +489,12 @@ class PostgresServer:
         options = [arg for setting in settings for arg in ("-c", setting)]
         args = ["--single", "-D", str(self.cluster.data), *options, FALLBACK_DATABASE]
         return await self.run_tool("postgres", *args, timeout=TOOL_TIMEOUT_SECONDS, statements="\n".join(statements))
+
+    async def _with_user_variables(self, argv: list[str]) -> tuple[list[str], dict[str, str]]:
+        variables = await self.cluster.threads.run(read_variables, self.cluster)
+        if self.has_managed_backups():  # The WAL must go to the repository that the backups and restores use.
+            variables = {name: value for name, value in variables.items() if not name.startswith("PGBACKREST_")}
+        return with_variables(argv, variables)
 
     def _build_command(self, argv: list[str], environment: Mapping[str, str] | None = None) -> CommandSpec:
         return CommandSpec(tuple(argv), self.cluster.user, "/", {"LC_MESSAGES": "C", **(environment or {})})
@@ -507,6 +526,12 @@ class PostgresServer:
         content = await self.cluster.threads.run(read_value, self.cluster.data / "postmaster.pid")
         lines = [line.strip() for line in content.splitlines()]
         return lines if self._process is not None and lines[:1] == [str(self._process.pid)] else []
+
+
+def _protect_from_oom_killer(postmaster: int) -> None:
+    """Give the postmaster the score that Debian's unit does. A container may not be allowed to lower it."""
+    with suppress(OSError):
+        Path(f"/proc/{postmaster}/oom_score_adj").write_text("-900")
 
 
 def _create_socket_dir(cluster: PostgresCluster) -> None:

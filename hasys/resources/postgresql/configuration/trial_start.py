@@ -18,6 +18,7 @@ from hasys.linux import procfs, selinux
 from hasys.model.coded_messages import msg, program_output
 from hasys.resources.postgresql.atomic_file_io import make_runtime_directory, owner_ids
 from hasys.resources.postgresql.configuration.syntax import is_true, join_lines, last_values
+from hasys.resources.postgresql.environment_file import read_variables, with_variables
 from hasys.resources.postgresql.local_instance_discovery import SETTING_TIMEOUT_SECONDS, PostgresCluster, setpriv_prefix
 from hasys.resources.postgresql.settings import DEFAULT_WAL_SENDERS, TLS_FILES, ManagedConfig
 from hasys.util import commands
@@ -97,13 +98,15 @@ def _run(settings: ManagedConfig, lines: Sequence[str]) -> _Outcome:
             argv += ["-C", "shared_memory_size"]
         else:
             options |= _LITTLE_MEMORY
-        result = _run_as_user(cluster, *argv, *(f"--{key}={value}" for key, value in options.items()))
+        argv += [f"--{key}={value}" for key, value in options.items()]
+        argv, environment = with_variables(argv, read_variables(cluster))  # A library may need LD_LIBRARY_PATH.
+        result = _run_as_user(cluster, *argv, **environment)
     error, size = _ERROR.search(result.stderr) if result.status else None, result.stdout.strip()
     return _Outcome(error[1] if error else "", int(size) if size.isdecimal() else 0)
 
 
-def _run_as_user(cluster: PostgresCluster, *argv: str) -> commands.Result:
-    command, environment = [*setpriv_prefix(cluster.user), *argv], commands.MINIMAL_ENVIRONMENT
+def _run_as_user(cluster: PostgresCluster, *argv: str, **variables: str) -> commands.Result:
+    command, environment = [*setpriv_prefix(cluster.user), *argv], {**commands.MINIMAL_ENVIRONMENT, **variables}
     return commands.run(command, timeout=SETTING_TIMEOUT_SECONDS, check=False, environment=environment, cwd="/")
 
 

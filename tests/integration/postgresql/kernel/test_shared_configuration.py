@@ -364,3 +364,16 @@ async def test_a_former_primary_rejoins_and_settings_change_while_connections_ar
             await first.start_standby()
             await env.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
             await wait_for_value(first, "work_mem", "7MB")
+
+
+@pytest.mark.deep
+async def test_each_server_has_the_variables_of_its_own_environment_file() -> None:
+    def prepare(*nodes: Node) -> None:
+        for node in nodes:
+            append(node.cluster.config.with_name("environment"), f"ARCHIVE_TO = '/{node.name}'", "PGPASSWORD = other")
+
+    async with shared_pair(prepare) as env:
+        for node in env.nodes:
+            file = node.directory / "seen"
+            await node.query(f"copy (select) to program 'cat; echo $ARCHIVE_TO $(cat /proc/$$/oom_score_adj) >{file}'")
+            assert file.read_text() == f"/{node.name} 0\n"

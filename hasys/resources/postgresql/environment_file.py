@@ -1,0 +1,46 @@
+"""Give the server the variables of Debian's file ``environment``, as ``pg_ctlcluster`` does."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+
+from hasys.resources.postgresql.configuration.syntax import split_lines
+from hasys.resources.postgresql.local_instance_discovery import SETTING_TIMEOUT_SECONDS, PostgresCluster, setpriv_prefix
+from hasys.util import commands
+
+_LINE = re.compile(r"\s*([A-Za-z_]\w*)\s*[=\s]\s*(?:'((?:[^'\\\0]|\\.|'')*)'|([^\s#'=\0]+))\s*(?:#.*)?", re.ASCII)
+_IGNORED = re.compile(r"PG(DATA|PORT|PASSWORD|SERVICE|HOSTADDR|TARGETSESSIONATTRS|SSL\w*)")
+"""The variables that would move the server, or break the connection of a standby to its primary."""
+_EXPORT_SCRIPT = 'eval "unset HASYS_EXPORTS; export $HASYS_EXPORTS"; exec "$@"'
+
+
+def read_variables(cluster: PostgresCluster) -> dict[str, str]:
+    """Return the variables, if the server's user can read the file. The call blocks, and may raise ``OSError``."""
+    file = cluster.config.with_name("environment")
+    if not (cluster.is_debian_layout and file.is_file()):
+        return {}
+    argv = [*setpriv_prefix(cluster.user), "cat", str(file)]
+    return parse_variables(commands.run(argv, timeout=SETTING_TIMEOUT_SECONDS, check=False, cwd="/").exact_stdout)
+
+
+def parse_variables(text: str) -> dict[str, str]:
+    """Parse the file. Unlike in postgresql.conf, names keep their case, and a backslash only quotes a character."""
+    return {
+        match[1]: match[3] or re.sub(r"[\\'](.)", r"\1", match[2])
+        for match in map(_LINE.fullmatch, split_lines(text))
+        if match and not _IGNORED.fullmatch(match[1])
+    }
+
+
+def with_variables(argv: Sequence[str], variables: Mapping[str, str]) -> tuple[list[str], dict[str, str]]:
+    """Return a command that sets the variables and then runs ``argv``, and the environment that this command needs.
+
+    The server's user owns the file, so a variable such as LD_PRELOAD must not reach the launcher, which runs as root.
+    The values may be secret, so they must not be arguments either.
+    """
+    if not variables:
+        return list(argv), {}
+    exports = shlex.join(f"{name}={value}" for name, value in variables.items())
+    return ["/bin/sh", "-c", _EXPORT_SCRIPT, "hasys-environment", *argv], {"HASYS_EXPORTS": exports}
