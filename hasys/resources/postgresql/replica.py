@@ -245,7 +245,7 @@ class PostgresReplica:
             handover = PrimaryHandover(context, store, peers, allow_alone, is_adopting)
             await handover.run(partial(context.restarter.run, run_role), wait_for_permit)
         except StartFailed as e:
-            context.config_sharing.has_failed_start = True
+            await context.config_sharing.record_failed_start()
             result = ServiceExit(await explain_failed_start(context, str(e)), e.code)
         except QueryFailed as e:
             result = await self._diagnose_and_kill_server(e, may_kill)

@@ -187,7 +187,7 @@ class StandbyRole:
                 # A start that hangs, unlike one that exits, allows another rebuild.
                 self._failed_starts, self._rebuilt = self._failed_starts + 1, self._rebuilt and e.code is not None
                 await self._context.server.kill()
-                self._context.config_sharing.has_failed_start = True
+                await self._context.config_sharing.record_failed_start()
                 if self._failed_starts >= MAX_FAILURES:
                     raise PermanentError(await explain_failed_start(self._context, str(e))) from None
                 self._context.set_state(ReplicaState.STARTING, str(e))

@@ -78,8 +78,6 @@ class ConfigSharing:
         self._must_catch_up = False
         self._node_values_before_clone: dict[str, str] = {}
         self._has_refused = False
-        self.has_failed_start = False
-        """Whether the server has failed to start since this node last installed or published its files."""
         self.error = ""
         """The reason why this node's files and the shared configuration differ, if they do."""
 
@@ -149,8 +147,7 @@ class ConfigSharing:
             publication = Publication.create(context.node, files, parent)
         if publication != stored:
             await session.query(store_statement(publication.encrypt(context.password)))
-        await self._save_state(replace(state, publication=publication, outdated=""))
-        self.has_failed_start = False
+        await self._save_state(replace(state, publication=publication, outdated="", has_failed_start=False))
         if parent is not None and publication is not parent:
             changes = merging.describe_changes(local_files.layout_of(context.settings), parent.files, files)
             more = f" (+{len(changes) - MAX_LISTED})" if len(changes) > MAX_LISTED else ""
@@ -219,7 +216,7 @@ class ConfigSharing:
         installed = (await self._load_state()).publication
         latest = installed if stored is None or (installed is not None and installed.includes(stored)) else stored
         # Files that differ from a publication with which this node cannot start are the user's repair of it.
-        is_repair = latest is installed and self.has_failed_start
+        is_repair = latest is installed and (await self._load_state()).has_failed_start
         if latest is not None and not is_repair and not await self._install(latest) and latest is not installed:
             await self._save_state(replace(await self._load_state(), outdated=_digest(await self.read_files())))
         self._must_catch_up = False
@@ -294,6 +291,14 @@ class ConfigSharing:
         return found
 
     # ------------------------------------------------------------ both roles
+    async def record_failed_start(self) -> None:
+        """Let a promotion keep the edits that the user makes from now on, also after a reboot."""
+        with anyio.move_on_after(HANDOVER_TIMEOUT_SECONDS), suppress(OSError):
+            async with self._lock:
+                if (state := await self._load_state()).publication is not None:
+                    await self._save_state(replace(state, has_failed_start=True))
+                    self._handled = None
+
     async def record_repair(self, changes: Mapping[str, str | None]) -> None:
         """Record a change of postgresql.auto.conf that no primary could publish. Raise ``OSError`` on failure.
 
@@ -333,7 +338,7 @@ class ConfigSharing:
         if is_changed and context.server.is_running() and not context.server.is_starting:
             context.server.reload()
         await self._save_state(state)
-        self.error, self.has_failed_start = "", False
+        self.error = ""
         return True
 
     def _is_handled(self, snapshot: Snapshot, stored: Publication | None, *, is_primary: bool) -> bool:

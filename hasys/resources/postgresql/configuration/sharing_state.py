@@ -21,6 +21,8 @@ class SharingState:
     """The settings of that publication that are left out of postgresql.auto.conf, because this node overrides them."""
     outdated: str = ""
     """If this node was promoted without the latest publication, a digest of the files that it had then."""
+    has_failed_start: bool = False
+    """Whether the server has failed to start since this node last installed or published its files."""
 
 
 def _path(cluster: PostgresCluster) -> Path:
@@ -32,7 +34,7 @@ def read_state(cluster: PostgresCluster, password: str) -> SharingState:
     try:
         stored = json.loads(_path(cluster).read_bytes())
         publication = Publication.decrypt(stored["publication"], password)
-        return SharingState(publication, tuple(stored["hidden"]), stored["outdated"])
+        return SharingState(publication, tuple(stored["hidden"]), stored["outdated"], "failed" in stored)
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return SharingState()
 
@@ -43,5 +45,6 @@ def write_state(cluster: PostgresCluster, password: str, state: SharingState) ->
         _path(cluster).unlink(missing_ok=True)
         return
     text = state.publication.encrypt(password) if state.publication is not None else ""
-    content = json.dumps({"publication": text, "hidden": state.hidden, "outdated": state.outdated})
+    failed = {"failed": True} if state.has_failed_start else {}
+    content = json.dumps({"publication": text, "hidden": state.hidden, "outdated": state.outdated, **failed})
     write_file(_path(cluster), content + "\n", cluster.user)

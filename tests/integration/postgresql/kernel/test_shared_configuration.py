@@ -339,13 +339,13 @@ async def test_a_repair_while_no_server_starts_survives_the_promotion_of_the_sta
         await wait_until_shared(env)
         await first.power_off()
         await second.power_off()
-        await second.start_standby()
-        await env.wait_until(lambda: second.state is ReplicaState.BROKEN)
         if by_hand:
+            await second.start_standby()
+            await env.wait_until(lambda: second.state is ReplicaState.BROKEN)
             (second.data / "postgresql.auto.conf").write_text("")
         else:
             await actions.repair_settings(second.replica.context, {"ssl_ciphers": None}, node_only=False)
-            await second.power_off()
+        await second.power_off()
         await env.promote(second)
         await actions.reload(second.replica.context, None)
         await rejoin(env, first)
