@@ -625,8 +625,8 @@ _REASONS = (
     ),
     EventReason(
         "CommitsGivenUp", C, "{group} continues with the replica on {node}: {cause}",
-        meaning="An operator ran `hasys failover --force --accept-loss`. Writes that only the lost replica had are now "
-        "missing.",
+        meaning="An operator ran `hasys failover --force --accept-loss`, or a promotable instance still lagged when "
+        "its group had to move. Writes that only the lost replica had are now missing.",
         advice="When the lost node returns, hasys quarantines its PostgreSQL data and resyncs it; `hasys quarantine "
         "list` on that node shows the entry. For a replicated volume, run `hasys volume resolve`.",
     ),

@@ -477,8 +477,7 @@ class PromotableDriver(Driver):
             return False
         async with instance.control:
             await service.set_fenceable(is_fenceable=False)
-        if instance.group.is_requested:  # After a fault, a Standby that lags is better than none.
-            await self._publish_position()
+        await self._publish_position()
         # The next primary handles this before its promotion, so there is no need to wait.
         await self._try_to_store(mark_demoted, notify("post", "demote", self._node))
         return True
@@ -486,7 +485,7 @@ class PromotableDriver(Driver):
     async def _publish_position(self) -> None:
         try:
             if position := await positions.read_written(self._service):
-                await self._try_to_store(positions.publish(position))
+                await self._try_to_store(positions.publish(position, is_requested=self._instance.group.is_requested))
         except (HasysError, OSError) as error:
             log.warning("%s: the Standbys cannot wait for the last writes: %s", self._service.ref, error)
 

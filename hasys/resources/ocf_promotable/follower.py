@@ -225,14 +225,24 @@ class Follower:
 
     async def _wait_for_last_writes(self, demotion: pb.PromotionNotification) -> bool:
         """Return False if the demoted primary's last position does not arrive in time, and it can resume instead."""
-        if not (position := positions.find_published(self._state.value, demotion.term)):
+        required = positions.find_published(self._state.value, demotion.term)
+        if not (position := required or positions.find_published(self._state.value, demotion.term, is_requested=False)):
             return True
         may_be_next = self._services.get_group(self._service.resource).holder in ("", self._node, demotion.node)
         async for _ in Attempts(LAST_WRITES_SECONDS if may_be_next else RETRY_SECONDS):
             with suppress(HasysError, OSError):
                 if await positions.has_received(self._service, position):
                     return True
-        return demotion.node in self._services.get_group(self._service.resource).lost_nodes
+        group = self._services.get_group(self._service.resource)
+        if demotion.node not in group.lost_nodes and (required or group.holder == ""):
+            return False
+        # The previous primary is leaving or faulty, so a Standby that lags is better than none.
+        if group.holder in ("", self._node):
+            cause = msg(
+                "promotable.last_writes_missing", "it has not received the last writes of {node}", node=demotion.node
+            )
+            self._services.record_event("CommitsGivenUp", self._service.ref, 0, cause)
+        return True
 
     async def give_up_backlog(self) -> None:
         """Keep an unapplied relay log from blocking a promotion that an operator has forced."""

@@ -22,15 +22,19 @@ from hasys.v1 import objects_pb2 as pb
 
 _PROPERTY = "hasys-last-position"
 """The cluster property with a term and the position at which it ended. Earlier versions neither set nor read it."""
+_AUTOMATIC_PROPERTY = "hasys-automatic-position"
+"""The same for a move that no operator has requested, and that continues if the position does not arrive."""
 
 
-def publish(position: str) -> Change:
-    return lambda state: state.properties.update({_PROPERTY: f"{state.term} {position}"})
+def publish(position: str, *, is_requested: bool = True) -> Change:
+    name = _PROPERTY if is_requested else _AUTOMATIC_PROPERTY
+    return lambda state: state.properties.update({name: f"{state.term} {position}"})
 
 
-def find_published(state: pb.Promotion, term: int) -> str:
+def find_published(state: pb.Promotion, term: int, *, is_requested: bool = True) -> str:
     """Return the last position of the primary of ``term``, or "" if it has published none."""
-    published_term, _, position = state.properties.get(_PROPERTY, "").partition(" ")
+    name = _PROPERTY if is_requested else _AUTOMATIC_PROPERTY
+    published_term, _, position = state.properties.get(name, "").partition(" ")
     return position if published_term == str(term) else ""
 
 

@@ -89,3 +89,27 @@ async def test_mariadb_need_not_have_applied_what_it_received(received: str, has
     status = ReplicaStatus({"Using_Gtid": "Slave_Pos", "Gtid_IO_Pos": received, "Slave_Pos": "0-1-1"})
     service.create_client.return_value.read_status.return_value = status
     assert await positions.has_received(service, "0-1-10") is has_received
+
+
+@pytest.mark.parametrize(
+    ("lag", "holder", "is_lost"), [(5, "n2", False), (math.inf, "n2", True), (math.inf, "n3", False)]
+)
+async def test_automatic_move_waits_and_then_announces_the_loss(
+    lag: float, holder: str, is_lost: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    service, arrives_at = redis_service(), waiting.clock.loop_time() + lag
+    promotion = service.resource.status.promotion
+    promotion.term, promotion.primary, promotion.instances["n2"].data = 2, "n1", pb.PromotableInstance.Current
+    positions.publish("a:100", is_requested=False)(promotion)
+
+    async def query(parameters: object) -> str:
+        return "a:100" if waiting.clock.loop_time() >= arrives_at else "a:99"
+
+    monkeypatch.setattr(positions, "_query_redis", query)
+    state = SharedState("n2", service.resource, AsyncMock())
+    services = Mock(node="n2", get_group=lambda _: GroupState(holder=holder))
+    demotion = pb.PromotionNotification(type="post", operation="demote", node="n1", term=2)
+    await Follower(services, service, state, lambda: False).finish(demotion)
+    assert "n2" in state.record.successors
+    assert await positions.has_received(service, "a:100") is (lag < math.inf)
+    assert [call.args[0] for call in services.record_event.call_args_list] == ["CommitsGivenUp"] * is_lost
