@@ -126,10 +126,11 @@ class Episode:
     def _update_holders(self) -> None:
         assert self._world.watch
         for workload in self._world.workloads:
-            for address in workload.addresses.values():
-                for node, probes in self._world.watch.asked(address, time.monotonic() - 1).items():
-                    if any(probe.received for probe in probes):
-                        self._holders[workload.name] = node
+            if "dr" in workload.serving_sites(time.time() - _STEADY_SECONDS):
+                self._holders[workload.name] = DR_NODE
+            for node, probes in self._world.watch.asked(workload.addresses["home"], time.monotonic() - 1).items():
+                if any(probe.received for probe in probes):
+                    self._holders[workload.name] = node
 
     def _service_pids(self) -> Mapping[str, list[int]]:
         machine = self._world.cluster.machine

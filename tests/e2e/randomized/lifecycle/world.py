@@ -51,6 +51,7 @@ class World:
     router: Router | None = None
     arbiter: ArbiterDisk | None = None
     watch: Watch | None = None
+    """Observes the addresses of the first site. Only one node can hold those of the DR site."""
     controls: dict[str, Control] = field(default_factory=dict)
     """The unclustered twin of each node."""
     outages: list[str] = field(default_factory=list)
@@ -103,7 +104,7 @@ class World:
         """Return the output of a command or its error, for the records of a violation."""
         try:
             result = self._run(node, *argv, timeout=30)
-        except (TimeoutError, LabError) as error:
+        except (OSError, LabError) as error:
             return str(error)
         return result.out + result.err
 
@@ -199,5 +200,5 @@ def running_world(
         world = World(cluster, topology, workloads, Manager(cluster), log, router=router, arbiter=arbiter)
         if with_controls:
             world.controls = {node: Control(cluster, node, workloads) for node in cluster.nodes}
-            world.watch = lab.watch([address for w in workloads for address in w.addresses.values()], cluster.nodes)
+            world.watch = lab.watch([workload.addresses["home"] for workload in workloads], ("n1", "n2"))
         yield world
