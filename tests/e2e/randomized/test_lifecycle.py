@@ -10,7 +10,7 @@ import pytest
 from hasys.lab.cluster import runs
 from tests.e2e.randomized.lifecycle import steps
 from tests.e2e.randomized.lifecycle.runner import run
-from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE, TOPOLOGIES
+from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE, EPISODE_TOPOLOGIES, TOPOLOGIES
 from tests.e2e.randomized.lifecycle.world import running_world
 from tests.support.messages import has_message
 
@@ -21,6 +21,15 @@ def test_offline_work_and_blackout_lose_no_data_of_any_workload() -> None:
     script = ("offline-edit", "offline-promotion", "blackout")
     records = Path("out/lifecycle-witness")
     with running_world(TOPOLOGIES["witness"], ["postgresql", "directory", "disk"], print) as world:
+        assert run(world, seed=1, script=script, records=records) == len(script) + 1
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("topology", EPISODE_TOPOLOGIES)
+def test_dead_disk_fails_over_and_one_command_starts_a_lone_server(topology: str) -> None:
+    loss = "away:active+standby+tiebreaker" if TOPOLOGIES[topology].has_dr_site else "lone-boot:standby"
+    script, records = ("failing-disks:active", loss), Path(f"out/lifecycle-lasting-{topology}")
+    with running_world(TOPOLOGIES[topology], ["postgresql", "directory"], print, with_controls=True) as world:
         assert run(world, seed=1, script=script, records=records) == len(script) + 1
 
 
