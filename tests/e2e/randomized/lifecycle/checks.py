@@ -122,8 +122,12 @@ def _describe_missing(
         missing -= served
     own_losses = [loss for loss in losses if loss.group == workload.name]
     if unexcused(missing, writes, own_losses):
-        missing -= world.quarantined(workload)
+        quarantined = world.quarantined(workload)
+        if world.controls:  # No command of an episode is mistaken, so even a loss into quarantine must be announced.
+            accepted = (loss for loss in world.accepted_losses if loss.group == workload.name)
+            quarantined -= set(unexcused(quarantined, writes, accepted))
+        missing -= quarantined
     if lost := unexcused(missing, writes, own_losses):
         times = [time.strftime("%T", time.gmtime(writes[n].acknowledged)) for n in (lost[0], lost[-1]) if n in writes]
-        return f"{len(lost)} acknowledged writes of {workload.name} are nowhere: {lost[0]} to {lost[-1]} {times}"
+        return f"{len(lost)} acknowledged writes of {workload.name} are lost: {lost[0]} to {lost[-1]} {times}"
     return ""

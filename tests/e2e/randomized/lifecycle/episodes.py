@@ -20,7 +20,9 @@ OBSERVATION_SECONDS = 15.0
 """The shortest observation of a fault. A fence that follows the agent's grace time falls within it."""
 ABSENCE_SECONDS = 80.0
 """The time after which three voters have adapted to the loss of one. An earlier second loss counts as simultaneous."""
-_STEADY_SECONDS = 4.0
+SERVICE_FAILOVER_SECONDS = 90.0
+"""The limit for a service that fails on a healthy node. hasys first restarts it there, as a single server would."""
+_STEADY_SECONDS, _STEADY_AFTER_OUTAGE_SECONDS = 4.0, 20.0
 _MAX_OBSERVATION_SECONDS = 150.0
 
 
@@ -38,8 +40,8 @@ class Episode:
         world, began = self._world, time.monotonic()
         self._gather_groups()
         with self._faults:
-            for number, injection in enumerate(self._injections, start=1):
-                if not self._add(injection, is_last=number == len(self._injections)):
+            for injection in self._injections:
+                if not self._add(injection):
                     break
             world.log("  repair")
         self._damage.clear()
@@ -47,7 +49,10 @@ class Episode:
             self._report(f"{down} stayed down after the repair")
         # The manager cannot see that writes are slow or fail inside a service that keeps running.
         world.unreportable.update(workload.name for workload in world.workloads)
+        world.commands.clear()
         steps.restore(world, self._rng)
+        if world.commands:
+            self._report(f"the repaired cluster needed commands: {world.commands}")
         assert world.watch
         world.watch.assert_never_two(began)
 
@@ -69,7 +74,7 @@ class Episode:
         pairs = ((control, w) for control in self._world.controls.values() for w in self._world.workloads)
         return ", ".join(f"{w.name} on {c.machine.name}" for c, w in pairs if not _is_steady(c.acknowledgements(w)))
 
-    def _add(self, injection: Injection, *, is_last: bool) -> bool:
+    def _add(self, injection: Injection) -> bool:
         """Inject one more fault, and return whether hasys has kept the rule."""
         world, fault, holders, before = self._world, injection.fault, dict(self._holders), dict(self._damage)
         active = holders[world.workloads[0].name]
@@ -80,12 +85,13 @@ class Episode:
         self._faults.enter_context(fault.inject(world, names))
         self._damage |= {name: max(fault.damage, before.get(name, Damage.NONE)) for name in names}
         self._damage |= {name: Damage.SERVER for name in world.cluster.members if name not in world.powered()}
-        must_adapt = world.topology.witness and fault.damage and not is_last
-        if down := self._compare(since, ABSENCE_SECONDS if must_adapt else OBSERVATION_SECONDS):
+        is_long = fault.is_gradual or (world.topology.witness and fault.damage)
+        expects_failover = fault.needs_failover and names == [active] and not any(before.values())
+        if down := self._compare(since, ABSENCE_SECONDS if is_long else OBSERVATION_SECONDS, expects_failover):
             situations = (Situation(world.topology, holders[group], before, self._damage) for group in down)
             cases = {fault.listed_case or situation.listed_case() for situation in situations}
             if None in cases:
-                return self._report(f"{down} did not serve for {DEFICIT_SECONDS:g} s while the control did")
+                return self._report(f"{down} stayed down while the control served")
             world.log(f"    listed: {', '.join(case.value for case in cases if case)}")
             if problem := self._recover(down):
                 return self._report(problem)
@@ -95,18 +101,22 @@ class Episode:
             checks.check_data(world, checks.check_status(world))
         return True
 
-    def _compare(self, since: float, seconds: float) -> list[str]:
+    def _compare(self, since: float, seconds: float, expects_failover: bool = False) -> list[str]:
         """Observe for at least ``seconds``, until the outcome is clear. Return the groups that broke the rule."""
         world, earliest_end = self._world, time.time() + seconds
         nodes = {workload.name: self._surviving_node(self._holders[workload.name]) for workload in world.workloads}
+        limit = SERVICE_FAILOVER_SECONDS if expects_failover else DEFICIT_SECONDS
+        if expects_failover:
+            nodes = {group: availability.other_node(node) for group, node in nodes.items()}
         deficits: dict[str, float] = {}
 
         def is_decided(workload: Workload) -> bool:
             control, own = world.controls[nodes[workload.name]].acknowledgements(workload), workload.acknowledgements()
             deficits[workload.name] = availability.deficit(control, own, since)
             is_control_down = max(control, default=0.0) < time.time() - OBSERVATION_SECONDS and bool(self._damage)
-            is_settled = time.time() >= earliest_end and (_is_steady(own) or is_control_down)
-            return is_settled or deficits[workload.name] >= DEFICIT_SECONDS
+            steady = _STEADY_AFTER_OUTAGE_SECONDS if deficits[workload.name] > 1 else _STEADY_SECONDS
+            is_settled = time.time() >= earliest_end and (_is_steady(own, steady) or is_control_down)
+            return is_settled or deficits[workload.name] >= limit
 
         for _ in Attempts(_MAX_OBSERVATION_SECONDS, 0.5):
             if all([*map(is_decided, world.workloads)]):
@@ -117,7 +127,7 @@ class Episode:
                 f"serves on {self._holders[workload.name]}" if _is_steady(workload.acknowledgements()) else "is down"
             )
             world.log(f"    {workload.name} {state}; only the control served for {deficits[workload.name]:.1f} s")
-        return [group for group, behind in deficits.items() if behind >= DEFICIT_SECONDS]
+        return [group for group, behind in deficits.items() if behind >= limit]
 
     def _surviving_node(self, preferred: str, limit: Damage = Damage.SERVER) -> str:
         nodes = (preferred, *self._world.cluster.nodes)
@@ -150,7 +160,9 @@ class Episode:
         accept = ["--accept-loss"] if any(risk["kind"] == "DataLoss" for _, risk in risks) else []
         began = time.time()
         # A replica at another site lags by up to two batches.
-        world.losses += [AnnouncedLoss(group, world.in_sync_at - 60, began) for group in at_risk]
+        losses = [AnnouncedLoss(group, world.in_sync_at - 60, began) for group in at_risk]
+        world.losses += losses
+        world.accepted_losses += losses
         if (result := world.command(node, *command, "--yes", *accept)).status:
             return f"hasys recover failed: {result.err}"
         self._compare(time.time(), _STEADY_SECONDS)
@@ -169,6 +181,6 @@ class Episode:
         return False
 
 
-def _is_steady(acknowledgements: Sequence[float]) -> bool:
+def _is_steady(acknowledgements: Sequence[float], seconds: float = _STEADY_SECONDS) -> bool:
     now = time.time()
-    return availability.has_served(acknowledgements, now - _STEADY_SECONDS, now)
+    return availability.has_served(acknowledgements, now - seconds, now)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
 
@@ -41,6 +41,10 @@ class Fault:
     """The exception to the rule that the fault is by its definition."""
     keeps_processes: bool = False
     """Whether the services must have the same process IDs afterward."""
+    is_gradual: bool = False
+    """Whether the effect may appear only after a minute."""
+    needs_failover: bool = False
+    """Whether it stops the service on a single server too, but hasys must notice that and use the other node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +100,7 @@ def choose_episode(topology: Topology, rng: Random) -> list[Injection]:
     def can_follow(second: Injection) -> bool:
         # If hasys cannot run on the last node, only 'recover --standalone' helps, which needs systemd.
         needs_systemd = gone == (STANDBY,) and second.targets == (ACTIVE,) and second.fault.damage is Damage.HASYS
+        needs_systemd &= second.name != "failing-agent"  # The running services do not depend on it.
         return second.targets != gone and not second.fault.listed_case and not needs_systemd
 
     return [first, rng.choice([*filter(can_follow, rng.choice((single, single, losses)))])]
@@ -234,4 +239,11 @@ FAULTS: dict[str, Fault] = {
     "clock-years-ahead": Fault(_each(clocks.wrong, 12 * _YEAR)),
     "clock-years-behind": Fault(_each(clocks.wrong, -8 * _YEAR)),
     "expired-certificate": Fault(_expired_certificate, Damage.VOTE),
+}
+_GRADUAL = ("slow-", "full-", "no-", "memory-", "hung-", "packet-", "rate-", "small-", "clock-")
+_SERVICE_FAILURES = ("hung-postgres", "failing-postgres", "failing-fileserver")
+"""A hung file server is missing, because only a monitor could notice it."""
+FAULTS |= {
+    name: replace(fault, is_gradual=name.startswith(_GRADUAL), needs_failover=name in _SERVICE_FAILURES)
+    for name, fault in FAULTS.items()
 }

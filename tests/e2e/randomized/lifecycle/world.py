@@ -60,6 +60,10 @@ class World:
     """The members that a partition separates from the others."""
     drained: set[str] = field(default_factory=set)
     losses: list[AnnouncedLoss] = field(default_factory=list)
+    accepted_losses: list[AnnouncedLoss] = field(default_factory=list)
+    """What ``hasys recover`` has announced in the whole run. A repair clears only ``losses``."""
+    commands: list[str] = field(default_factory=list)
+    """The commands that the administrator has typed."""
     split_brains: list[tuple[float, float]] = field(default_factory=list)
     """The monotonic intervals in which a mistaken command allowed two sites to serve."""
     in_sync_at: float = field(default_factory=time.time)
@@ -93,6 +97,7 @@ class World:
 
     def command(self, node: str, *argv: str, timeout: float = 200.0, feed: str | None = None) -> CommandResult:
         """Run a hasys command on a member as its administrator, and log the outcome."""
+        self.commands.append(" ".join(argv))
         result = self._run(node, *argv, timeout=timeout, feed=feed)
         self.log(
             f"    {node}# hasys {' '.join(argv)} -> {result.status}:"
