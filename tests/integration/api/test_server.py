@@ -11,7 +11,7 @@ from hasys.api.schema.errors import Denied, Invalid, TooLarge
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.schema.protobuf_time_conversion import duration, timing_of
-from hasys.model.cluster_level import BASE_LEVEL, FAILOVER_OPTIONS
+from hasys.model.cluster_level import BASE_LEVEL, FAILOVER_OPTIONS, LAST_NODE
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.timing import PROFILES, Timing
@@ -67,6 +67,20 @@ async def test_profile_fastest_is_refused_while_a_member_may_not_know_its_name(c
         await client.apply([cluster_with_timing("fastest")])
     cluster.set_feature_level(FAILOVER_OPTIONS)
     await client.apply([cluster_with_timing("fastest")])
+
+
+async def test_last_node_setting_needs_its_level_and_outlasts_a_manifest_without_it(cluster: Cluster) -> None:
+    client, desired = await cluster.client(), cluster_with_timing("fast")
+    desired.cluster.spec.last_node = pb.ClusterSpec.Serve
+    cluster.set_feature_level(LAST_NODE - 1)
+    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=LAST_NODE)):
+        await client.apply([desired])
+    cluster.set_feature_level(LAST_NODE)
+    for value in (pb.ClusterSpec.Serve, pb.ClusterSpec.Stop):
+        desired.cluster.spec.last_node = value
+        await client.apply([desired])
+        await client.apply([cluster_with_timing("wan")])
+        assert (await client.get("Cluster", "demo")).cluster.spec.last_node == value
 
 
 async def test_changing_only_profile_name_adopts_its_timing(cluster: Cluster) -> None:
