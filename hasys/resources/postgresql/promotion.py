@@ -266,7 +266,7 @@ class PrimaryRole:
         """Return the timeline to continue from, which is normally the one in the replica record.
 
         The timeline in the control file may be older, so it is not used as such. A later timeline of this replica that
-        the store never learned of is acceptable, because no commit on it was acknowledged.
+        the store never learned of is used, because a last node may have acknowledged commits on it.
         """
         control = control_data.read_control(self._context.cluster)
         newest = max(control.timeline, control.min_recovery_timeline) if control else 0
