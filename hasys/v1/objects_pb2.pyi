@@ -6105,9 +6105,7 @@ class ClusterSpec(_message.Message):
     profile: _builtins.str
     """The timing profile: default, fast, fastest or wan."""
     last_node: Global___ClusterSpec.LastNode.ValueType
-    """What a node does with its groups when the two other voters fail one after the other. A new cluster has Serve, and
-    a cluster without a value stops them. A manifest that omits the field keeps the present value.
-    """
+    """What a node does with its groups when the two other voters fail one after the other. A new cluster has Serve, and no value means Stop. A manifest that omits the field keeps the present value."""
     @_builtins.property
     def timing(self) -> Global___Timing:
         """Individual values that override those of the profile."""
