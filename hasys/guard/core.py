@@ -472,7 +472,8 @@ class Guard:
     def _on_agent_unresponsive(self, reason: str) -> None:
         """Fence all groups, unless no leader could then start them anywhere. In that case, only replace the agent."""
         holder, agent = self.deps.holder, self.persistent_state.agent
-        if holder.policy == MAJORITY or holder.lease_status(self.now())[0]:
+        is_requested = self.agent_connected_at < self.deps.agent_stop_announced_at() <= self.now()
+        if is_requested or holder.policy == MAJORITY or holder.lease_status(self.now())[0]:
             self.apply(holder.revoke_all_groups(reason))
         elif self.agent_connected and agent is not None:
             self.deps.log(f"killing the agent: {reason}")

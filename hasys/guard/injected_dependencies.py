@@ -112,5 +112,6 @@ class GuardDependencies:
     """Kills this node's store, which its supervisor then restarts."""
     agent_restart_announced_at: Callable[[], float] = lambda: -math.inf
     """Returns when a restart of the agent was last announced (:mod:`hasys.guard.agent_restart`)."""
+    agent_stop_announced_at: Callable[[], float] = lambda: -math.inf
     log: Callable[[str], None] = lambda line: None
     """Writes a line to the log without waiting for it."""

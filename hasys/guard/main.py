@@ -195,6 +195,7 @@ class GuardProcess:
             if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
             agent_restart_announced_at=lambda: agent_restart.announced_at(config.run_dir),
+            agent_stop_announced_at=lambda: agent_restart.stop_announced_at(config.run_dir),
             log=lambda line: log_writer.submit(line, lambda result: None),
             save_lease_end=lease_end_file.write,
             save_filtered=filtered_address_list_file.AddressSaver(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 from hasys.config import NodeConfig
 from hasys.guard import agent_restart
@@ -30,6 +31,8 @@ def fence_groups(config: NodeConfig) -> None:
     """
     unit = role_unit_name(config, "agent")
     systemd.stop(unit, [unit], systemd.TIMEOUT_SECONDS)
+    with suppress(OSError):  # Without a run directory there is no guard. Otherwise the wait below fails.
+        agent_restart.announce_stop(config.run_dir)
     timeout = config.initial_cluster_timing().agent_grace + _FENCE_TIMEOUT_SECONDS
     pending = msg("lone_node.fence_pending", "the groups are not fenced yet; see 'hasys logs'")
     asyncio.run(with_timeout(timeout, _wait_until_fenced(config), lambda: pending))

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import errno
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from hasys.guard import agent_restart
 from hasys.guard.disk_probe import DiskProbe
 from hasys.guard.protocol import Plan
 from hasys.guard.service_report import ServiceReport
@@ -14,7 +16,8 @@ from hasys.guard.worker_thread import WriteRejected
 from hasys.lease.gateway_wire import ACCEPTED, YIELDED, GroupState
 from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.node_fault import NodeFault
-from tests.support.guard.fakes import FakeFileWriter, GuardHarness
+from hasys.node.recovery import lone_node
+from tests.support.guard.fakes import TIMING, FakeFileWriter, GuardHarness
 from tests.support.guard.gateway_pair import Pair
 
 FAILED_WEB = {"web": "app: exited"}
@@ -130,3 +133,19 @@ def test_alone_allowed_fences_a_failed_group_only_for_a_dead_disk_and_a_live_pee
             node.guard.takeover.on_peer_contact(node.loop.time)
         node.loop.advance(1)
     assert ("web" not in node.holder.held_groups()) == (code == errno.EIO and is_peer_alive)
+
+
+@pytest.mark.parametrize("has_agent_returned", [False, True])
+def test_operator_can_have_the_groups_of_a_lone_node_fenced(pair, tmp_path, monkeypatch, has_agent_returned):
+    monkeypatch.setattr(agent_restart, "time", SimpleNamespace(monotonic=pair.guard.now))
+    monkeypatch.setattr(lone_node, "role_unit_name", lambda config, role: role)
+    monkeypatch.setattr(lone_node.systemd, "stop", lambda *_: setattr(pair.guard, "agent_connected", False))
+    pair.is_peer_up = False
+    pair.guard.deps.agent_stop_announced_at = lambda: agent_restart.stop_announced_at(tmp_path)
+    lone_node.fence_groups(
+        SimpleNamespace(run_dir=tmp_path, guard_socket=tmp_path / "none", initial_cluster_timing=lambda: TIMING)
+    )
+    if has_agent_returned:
+        pair.guard.agent_connected_at = pair.guard.now() + 1
+    pair.loop.advance(pair.guard.deps.agent_grace + 2)
+    assert bool(pair.guard.persistent_state.plans) == has_agent_returned
