@@ -316,8 +316,9 @@ class OpenReplica:
 
     def record_verification(self) -> None:
         """Record the time of a verification on disk, because a group may move more often than it is verified."""
-        os.close(os.open("compared", os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=self._metadata_fd))
-        os.utime("compared", dir_fd=self._metadata_fd)
+        with suppress(OSError):  # Without a free inode, the count begins again at the next start.
+            os.close(os.open("compared", os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=self._metadata_fd))
+            os.utime("compared", dir_fd=self._metadata_fd)
 
     def mark_possibly_modified(self) -> None:
         """Force a new incarnation and a full comparison, because other programs may have written to the replica."""
