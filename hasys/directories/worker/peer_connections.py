@@ -133,6 +133,8 @@ class TlsLink:
         self._decoder = FrameDecoder()
         self.open = True
         """Whether messages can be sent and received."""
+        self.was_losing_packets = False
+        """Whether the kernel was retransmitting in vain when the connection ended."""
         self.rate_limiter: RateLimiter | None = None
         """Limits the send rate, to leave bandwidth on a WAN link for other traffic."""
         self._lock = threading.Lock()
@@ -191,6 +193,7 @@ class TlsLink:
             # break the reference cycle with the fast path
             self.open, self.pipe, self._io_handler = False, None, self.ready
             self._loop.unwatch(self._fd)
+            self.was_losing_packets = _is_retransmitting(self._fd)
             with self._lock, suppress(OSError):
                 self._sock.close()
 
@@ -306,6 +309,15 @@ class TlsLink:
         if self.open:
             self.close(reason)
             self._on_broken(self, reason)
+
+
+def _is_retransmitting(fd: int) -> bool:
+    """Return whether a retransmission has timed out since the last progress (``tcpi_retransmits``)."""
+    try:
+        with socket.socket(fileno=os.dup(fd)) as duplicate:
+            return duplicate.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)[2] > 0
+    except OSError:
+        return False
 
 
 def _split_into_chunks(data: Buffer) -> Iterator[memoryview]:

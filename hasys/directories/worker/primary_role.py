@@ -94,6 +94,12 @@ class PrimaryRole:
         """The mounts, by the name of the directory."""
         self._links: dict[str, TlsLink] = {}
         self._redial_delays: dict[str, float] = {}
+        self._lossy_connections: dict[str, int] = {}
+        """How many connections to each node have ended in packet loss since it was last unreachable.
+
+        Each one makes the next attempt start with another address. A network that loses only large packets would
+        otherwise accept every new connection.
+        """
         self._work_scheduled = False
         self._last_change = 0, 0.0
         """The number of changes that the application has made, and the time at which that number last changed."""
@@ -243,11 +249,12 @@ class PrimaryRole:
 
     # ------------------------------------------------------------ connections
     def _dial(self, node: str, peer: Peer) -> None:
-        settings = self.settings
+        settings, first = self.settings, self._lossy_connections.get(node, 0) % max(1, len(peer.addresses))
+        addresses = (*peer.addresses[first:], *peer.addresses[:first])
 
         def job() -> TlsSocket | str:
             try:
-                return dial(peer.addresses, peer.port, settings.group, node, settings)
+                return dial(addresses, peer.port, settings.group, node, settings)
             except ConnectError as e:
                 return str(e)
 
@@ -256,6 +263,7 @@ class PrimaryRole:
     def _on_dialed(self, node: str, result: TlsSocket | str) -> None:
         if isinstance(result, str):
             self._connection_errors[node] = result
+            self._lossy_connections.pop(node, None)
             self._schedule_redial(node)
             return
         on_message = partial(self._on_message, node)
@@ -329,6 +337,7 @@ class PrimaryRole:
         for node, link in list(self._links.items()):
             if not link.open:
                 del self._links[node]
+                self._lossy_connections[node] = self._lossy_connections.get(node, 0) + link.was_losing_packets
                 self._schedule_redial(node)
             elif link.rate_limiter is not None:
                 link.rate_limiter.adjust(time.monotonic())

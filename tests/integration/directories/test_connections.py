@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import socket
 import ssl
+import struct
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -12,6 +14,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from anyio.from_thread import start_blocking_portal
@@ -23,6 +26,7 @@ from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.messages import Alive, Ping
 from hasys.directories.protocol.wire import pack
 from hasys.directories.replication_listener import ReplicationListener
+from hasys.directories.worker import primary_role
 from hasys.directories.worker.agent_channel import bind_private_socket
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, accept, dial
 from tests.support.certs import CertificateFiles, ClusterCa, issue, make_ca
@@ -229,3 +233,34 @@ def test_worker_of_another_key_generation_is_rejected(worker: FakeWorker, author
     client, server = connect(worker, make_settings(issue(authority, tmp_path / "n1", "n1", key_generation=1)))
     assert has_message(str(client), "directory_worker.other_key_generation")
     assert isinstance(server, str)
+
+
+def drop_large_packets(fd: int) -> None:
+    """Attach a classic BPF program (``SO_ATTACH_FILTER``) that discards the packets of more than 1,000 bytes."""
+    instructions = ((0x80, 0, 0, 0), (0x25, 0, 1, 1000), (0x06, 0, 0, 0), (0x06, 0, 0, 0xFFFF))
+    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *fields) for fields in instructions))
+    with socket.socket(fileno=os.dup(fd)) as sock:
+        sock.setsockopt(socket.SOL_SOCKET, 26, struct.pack("HP", len(instructions), ctypes.addressof(program)))
+
+
+@pytest.mark.parametrize(("is_lossy", "addresses"), [(True, ("second", "first")), (False, ("first", "second"))])
+def test_next_connection_prefers_another_network_only_after_packet_loss(
+    worker: FakeWorker, authority: ClusterCa, tmp_path: Path, is_lossy: bool, addresses: tuple[str, str]
+) -> None:
+    near, far = connect(worker, make_settings(issue(authority, tmp_path / "n1", "n1")))
+    loop, ignore = EventLoop(), lambda *_: None
+    link = TlsLink(loop, near, ignore, ignore, ignore)
+    remote = TlsLink(loop, far, lambda link, *_: link.close("enough"), ignore, ignore)
+    if is_lossy:
+        drop_large_packets(far.fileno())
+    link.send(pack(Written(FILE, 0, memoryview(bytes(2000))), 0))
+    run_until(loop, lambda: not link.open)
+    remote.close("done")
+    loop.close()
+
+    role = mock.MagicMock(_links={"n2": link}, _lossy_connections={})
+    role._loop.run_in_thread = lambda job, on_done: job()
+    primary_role.PrimaryRole._reconnect_and_adjust_rates(role)
+    with mock.patch.object(primary_role, "dial") as next_dial:
+        primary_role.PrimaryRole._dial(role, "n2", mock.Mock(addresses=("first", "second")))
+    assert next_dial.call_args.args[0] == addresses
