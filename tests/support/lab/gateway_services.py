@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 import time
 from abc import ABC, abstractmethod
@@ -124,7 +125,8 @@ class DatabaseService(Service):
         manifest = str(lab.record.data / "db.yaml")
         command = cluster.command("new", "postgresql", "--address", f"{self.address}/24", "--out", manifest, "--apply")
         first.run("env", f"HOME={first.disk}", *command, timeout=WAIT_SECONDS)
-        self.client = Writer(lab, self.address, first.disk / ".pgpass")
+        passwords = shutil.copy(first.disk / ".pgpass", lab.record.data / "pgpass")  # The disk of n1 may fail.
+        self.client = Writer(lab, self.address, passwords)
 
     def stored(self, node: str) -> set[int]:
         query = ("runuser", "-u", "postgres", "--", "psql", "-XAtqc", "select n from t")
