@@ -23,6 +23,8 @@ from hasys.util.waiting import Attempts
 
 TIMEOUT_SECONDS = 5.0
 """The timeout for a command."""
+PROBE_SECONDS, MAX_SILENT_PROBES = 2.0, 3
+"""The pause after an answered probe, and the number of unanswered ones in a row that prove a hang."""
 LOGIN_WAIT_SECONDS = 0.2
 """The longest wait for server logins in progress before a command that would abort them."""
 POLL_SECONDS = 0.005
@@ -38,6 +40,10 @@ class ConsoleUnavailable(HasysError):
     """PgBouncer did not answer."""
 
 
+class ConsoleSilent(ConsoleUnavailable):
+    """PgBouncer did not react at all, although its socket exists."""
+
+
 class CommandRejected(ConsoleUnavailable):
     """PgBouncer answered with an error."""
 
@@ -47,6 +53,18 @@ class AdminConsole:
 
     def __init__(self, socket_path: Path) -> None:
         self._socket_path = socket_path
+
+    async def wait_until_hung(self) -> None:
+        """Return when PgBouncer has stopped answering. An error, such as too many clients, counts as an answer."""
+        silent_probes = 0
+        while silent_probes < MAX_SILENT_PROBES:
+            if not silent_probes:
+                await anyio.sleep(PROBE_SECONDS)
+            try:
+                await self.execute("SHOW VERSION")
+                silent_probes = 0
+            except ConsoleUnavailable as e:
+                silent_probes = silent_probes + 1 if isinstance(e, ConsoleSilent) else 0
 
     async def pause(self) -> None:
         """Hold new transactions from now on, without waiting for the running ones."""
@@ -125,7 +143,7 @@ class AdminConsole:
                         pass
                     return []
         except (OSError, anyio.IncompleteRead, anyio.BrokenResourceError) as e:
-            raise ConsoleUnavailable(
+            raise (ConsoleSilent if isinstance(e, TimeoutError) else ConsoleUnavailable)(
                 msg("pooler.console_failed", "PgBouncer does not answer: {output}", output=str(e) or type(e).__name__)
             ) from None
 

@@ -15,7 +15,7 @@ from hasys.api.schema.protobuf_time_conversion import duration, duration_field_s
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.resources.application.foreground import ForegroundService
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
-from hasys.resources.driver import DriverContext, PermanentError, State
+from hasys.resources.driver import DriverContext, PermanentError, State, Supervision
 from hasys.resources.pooler.admin_console import AdminConsole, ConsoleUnavailable
 from hasys.resources.pooler.config_files import ConfigFiles, find_program
 from hasys.resources.pooler.forwarding import POLL_SECONDS, ForwardingController, no_replica_message
@@ -46,7 +46,7 @@ class PoolerService(Service):
         self._process = ForegroundService(self.paths, run)
         self._context, self._spec, self._environment = context, spec, environment
         self._pause_timeout = pause_timeout
-        self._has_current_settings = False
+        self._has_current_settings = self._was_hung = False
         self._settings_error = ""
 
     async def adopt(self) -> bool:
@@ -105,12 +105,23 @@ class PoolerService(Service):
                     "{error}; until you correct this, PgBouncer keeps its old settings and cannot restart",
                     error=e,
                 )
+        self._was_hung = False
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._create_controller(State.RUNNING).run)
+            tasks.start_soon(self._kill_when_hung)
             self._set_status(State.RUNNING, "")
             result = await self._process.wait_for_exit()
             tasks.cancel_scope.cancel()
-        return result
+        return (
+            ServiceExit(msg("pooler.hung", "PgBouncer stopped answering and was killed")) if self._was_hung else result
+        )
+
+    async def _kill_when_hung(self) -> None:
+        """PgBouncer has one thread, so its clients get no answers either. It would not react to a stop signal."""
+        while not self._was_hung:
+            await AdminConsole(self._files.socket_path).wait_until_hung()
+            self._was_hung = self._context.get_supervision() is Supervision.NORMAL
+        self.paths.cgroup.kill()
 
     async def stop_gracefully(self) -> str:
         return await self._process.stop_gracefully()
