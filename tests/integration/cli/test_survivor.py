@@ -1,0 +1,124 @@
+"""Test with real stores that a survivor accepts changes and the others rejoin. A stub stands for its guard."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from hasys.config.node_yaml_parser import load
+from hasys.model.errors import Refused
+from hasys.node.recovery import survivor
+from hasys.store.backup_restore import decode_backup, parse_state
+from hasys.store.log_replacement import read_local_log
+from tests.support.cli.fixtures import Run
+from tests.support.cli.join_servers import join_server_pids
+from tests.support.cli.real_cluster import RealCluster
+from tests.support.messages import pattern
+
+__all__ = ["join_server_pids"]
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("join_server_pids")]
+
+
+@pytest.fixture
+def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
+    created = RealCluster(hasys, tmp_path / "cluster")
+    guard = {"lease": {"valid": False}, "peer_active": False, "groups": []}
+    monkeypatch.setattr(survivor, "_query_guard", lambda config: guard)
+    monkeypatch.setattr(survivor, "_restart_store", lambda config: created.start([config.name]))
+    monkeypatch.setattr(survivor, "_has_lease", lambda config, term: created.states().get(config.name) == "Leader")
+    yield created
+    created.close()
+
+
+def create_group(cluster: RealCluster, name: str) -> None:
+    spec = "{nodes: [{name: n1}, {name: n2}]}"
+    text = f"apiVersion: hasys/v1\nkind: Group\nmetadata: {{name: {name}}}\nspec: {spec}\n"
+    cluster.run_ok("apply", "-f", "-", text=text)
+
+
+def plan(cluster: RealCluster, node: str) -> survivor.ContinuationPlan:
+    return survivor.plan_continuation(load(cluster.directory / node))
+
+
+def rejoin(cluster: RealCluster, *names: str) -> None:
+    """Start the stores, and start each again after it has given up its log, as its supervisor would."""
+    cluster.start(names)
+    for name in names:
+        cluster.wait_until((cluster.directory / name / "data" / "history.todo").exists, f"{name} gives up its log")
+    cluster.kill(*names)
+    cluster.start(names)
+
+
+def test_last_of_three_prevails_over_two_members_that_return_together(cluster: RealCluster) -> None:
+    cluster.init()
+    cluster.kill("w")  # The next change is then certain to be in the survivor's log.
+    create_group(cluster, "before")
+    with pytest.raises(Refused, match=pattern("peer_replacement.peer_answers")):
+        plan(cluster, "n2")
+    cluster.kill("n1", "n2")
+    with pytest.raises(Refused, match=pattern("survivor.not_a_voting_server")):
+        plan(cluster, "w")
+    planned = plan(cluster, "n2")
+    assert (planned.absent, planned.may_lack_changes, [*planned.groups]) == (("n1", "w"), True, ["before"])
+    survivor.continue_alone(planned)
+    create_group(cluster, "alone")
+    assert "ContinuedAlone" in cluster.run_ok("events")
+    with pytest.raises(Refused, match=pattern("survivor.has_quorum")):
+        plan(cluster, "n2")
+
+    rejoin(cluster, "n1", "w")
+    cluster.wait_until_voter("n1")
+    cluster.wait_until_voter("w")
+    create_group(cluster, "after")
+    cluster.kill("n2")
+    cluster.wait_until(lambda: "alone" in cluster.run("get", "groups").stdout, "the others have the survivor's state")
+
+
+def test_later_of_two_survivors_prevails(cluster: RealCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster.init_options = ("--policy", "safe")
+    cluster.init(["n1", "n2"])
+    create_group(cluster, "before")
+    cluster.kill("n1", "n2")
+    yesterday = time.time() - 86_400
+    with monkeypatch.context() as earlier:
+        earlier.setattr(survivor, "time", SimpleNamespace(time=lambda: yesterday))
+        survivor.continue_alone(plan(cluster, "n2"))
+    create_group(cluster, "first")
+    cluster.kill("n2")
+    survivor.continue_alone(plan(cluster, "n1"))
+    create_group(cluster, "second")
+
+    rejoin(cluster, "n2")
+    cluster.wait_until_voter("n2")
+    groups = cluster.run_ok("get", "groups")
+    assert [name in groups for name in ("before", "first", "second")] == [True, False, True]
+
+
+def test_single_returning_member_does_not_vote_but_can_continue_in_turn(cluster: RealCluster) -> None:
+    cluster.init()
+    cluster.kill("w")
+    create_group(cluster, "before")
+    cluster.kill("n1")
+    backup = cluster.directory / "backup"
+    cluster.wait_until(lambda: cluster.run("backup", backup).exit_code == 0, "a backup without a majority")
+    assert "before" in {obj.group.metadata.name for obj in parse_state(decode_backup(backup.read_bytes())).objects}
+    cluster.kill("n2")
+    survivor.continue_alone(plan(cluster, "n2"))
+    create_group(cluster, "alone")
+
+    rejoin(cluster, "n1")
+    cluster.wait_until(lambda: "alone" in read_local_log(load(cluster.directory / "n1")).groups, "n1 has the log")
+    assert cluster.states() == {"n1": "Joining", "n2": "Leader", "w": "Joining"}
+    cluster.kill("n1", "n2")
+    survivor.continue_alone(plan(cluster, "n1"))
+    assert "alone" in cluster.run_ok("get", "groups")
+
+    cluster.run_ok("member", "remove", "w")
+    cluster.run_ok(*cluster.add_args("n3"))
+    cluster.start(["n3"])
+    cluster.wait_until_voter("n3")
