@@ -11,26 +11,29 @@ import signal
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from hasys.api.client import Client, from_node_config
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.config import NodeConfig
 from hasys.guard.client import GuardUnavailable, connect
 from hasys.model import cluster_level, key_generation
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused, TimedOut
+from hasys.model.errors import HasysError, Refused, TimedOut
+from hasys.model.placement_records import NodeState
 from hasys.store.backup_restore import find_running_member
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import Journal
 from hasys.store.sites import generations
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.survivor import Prospect, Survivor
-from hasys.util import group_state_files
+from hasys.util import group_state_files, grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import wait_until
 
 _POLL_SECONDS = 0.1
+_STATUS_TIMEOUT_SECONDS = 4.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +122,7 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
         raise Refused(
             msg("survivor.has_quorum", "the cluster has quorum, so {node} need not continue alone", node=me.name)
         )
+    responding |= grpc_event_loop.run(_fetch_heard_members(config)) & {member.name for member in others}
     if guard["peer_active"]:
         responding |= {member.name for member in others if member.runs_groups}
     if len({config.name, *responding} & {*members.voters}) >= members.majority:
@@ -135,6 +139,16 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     absent = frozenset(member.name for member in others) - responding
     outdated = frozenset((guard.get("arbiter") or guard.get("gateway") or {}).get("peer_standalone", ()))
     return Survivor(config, machine, members.current, absent, held, serving, outdated), journal
+
+
+async def _fetch_heard_members(config: NodeConfig) -> set[str]:
+    """Return the members that the local store hears. A node whose store has failed can still be serving."""
+    context = replace(from_node_config(config), servers=config.me.api_endpoints, follow_leader=False)
+    with suppress(HasysError):
+        async with Client(context) as client:
+            nodes = (await client.status(timeout=_STATUS_TIMEOUT_SECONDS)).nodes
+        return {node.name for node in nodes if node.state != NodeState.LOST}
+    return set()
 
 
 @contextmanager

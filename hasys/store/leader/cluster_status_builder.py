@@ -257,6 +257,8 @@ class StatusBuilder:
             )
         if name in status.connected:
             return NodeState.NOT_READY.value, msg("node_status.no_leader", "there is no leader")
+        if self._leases.is_guard_heard(name):
+            return NodeState.NOT_READY.value, STORE_UNREACHABLE
         message = msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
         return NodeState.LOST.value, message + peer_replacement_hint(self._config, name)
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -56,6 +57,7 @@ class _GuardPeer:
     """For each local socket's file descriptor, the route of the last keep-alive that arrived on it."""
     relay: Route | None = None
     """The route to the store that relayed the last keep-alive, or None if it arrived directly."""
+    heard_at: float = -math.inf
 
 
 class LeaseServer:
@@ -121,6 +123,10 @@ class LeaseServer:
         engine.on_applied(lambda _: self.push_assignment_changes())
 
     # ------------------------------------------------------------------ interface for the controllers and status
+    def is_guard_heard(self, node: str) -> bool:
+        """Return whether the node's guard sends keep-alives here. Without a leader, it sends them to every store."""
+        return node in self._peers and self._now() - self._peers[node].heard_at < 2 * self.grantor.ttl_max
+
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
         """Return what is known about each node's guard. The result is meaningful only while this store leads."""
         return self._duplicates.mark_duplicates(self.grantor.facts(now), now)
@@ -223,7 +229,7 @@ class LeaseServer:
         grant = self.grantor.on_keepalive(message, self._now(), self._engine.leadership_proof(), assignments)
         self._by_datagram.pop(peer.previous_datagram, None)
         peer.previous_datagram, peer.last_datagram = peer.last_datagram, datagram
-        self._by_datagram[datagram] = peer
+        self._by_datagram[datagram], peer.heard_at = peer, self._now()
         self._suspected -= {message.node}
         if address in peer.member.addresses:
             peer.routes[route[0].fileno()] = route
