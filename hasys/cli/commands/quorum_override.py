@@ -99,7 +99,7 @@ def _split_brain_warning(request: OverrideRequest, config: NodeConfig | None) ->
             "cli_failover.two_node_warning",
             "WARNING: two nodes, policy {policy}: {others} serves {group} as long as it has power, "
             "even if {node} cannot reach it.\n"
-            "  Confirm only if {others} is off or has stopped {group}, "
+            "  Confirm only if {others} is off, "
             "and stays that way until its link to {node} works again.\n"
             "  Otherwise both nodes serve the same address and write the same data, "
             "and the writes of one will be lost.\n"

@@ -113,6 +113,13 @@ class LocalOperations:
             else:
                 await self._operate_group(spec)
             status.state = "Succeeded"
+            if spec.type == _Type.Stop:
+                note = msg(
+                    "local_operation.still_held",
+                    "{node} still holds the group; power {node} off before you start it on another node",
+                    node=self._context.node,
+                )
+                set_prose(status, message=note)
         except (HasysError, OSError) as e:
             set_prose(status, message=str(e))
         return pb.Operation(spec=spec, status=status)

@@ -40,8 +40,7 @@ class Survivor:
     async def run(self, kind: str, name: str = "web") -> str:
         """Carry out an operation, and return its error."""
         status = (await self.operations.execute(pb.OperationSpec(type=kind, group=name))).status
-        assert (status.state == "Failed") == bool(status.message)
-        return status.message
+        return "" if status.state == "Succeeded" else status.message or status.state
 
     def take_actions(self) -> list[str]:
         return [line for line in self.agent.take_log() if line.split()[0] in ("start", "stop", "kill", "release")]
