@@ -42,6 +42,10 @@ class FakeLeases:
         self.released: dict[str, dict[str, int]] = {}
         self.granted: list[tuple[str, str, int, float]] = []
         self.grantor = self
+        self.heard_without_leader: set[str] = set()
+
+    def is_guard_heard(self, node: str) -> bool:
+        return node in self.heard_without_leader
 
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
         return {
