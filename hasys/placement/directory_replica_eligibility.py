@@ -220,7 +220,9 @@ def _is_given_up(metadata: ReplicaMetadata, record: CopySet) -> bool:
         return False
     if metadata.since:
         return metadata.newest_in_sync_set(record) is record
-    return metadata.copies.writer not in record.members  # The store of another cluster generation decided it.
+    # The store of another cluster generation decided it. A larger lead means a site takeover, not an earlier survivor.
+    is_same_site = metadata.copies.generation < record.generation + SITE_GENERATION_STEP // 2
+    return is_same_site and metadata.copies.writer not in record.members
 
 
 def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:

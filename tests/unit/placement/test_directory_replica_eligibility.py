@@ -222,6 +222,18 @@ def test_replica_of_site_that_yielded_does_not_replace_in_sync_set() -> None:
     assert set(restored.members) == {"n2"}, "after a restore from an old backup, the newest replica counts"
 
 
+@pytest.mark.parametrize("since", [0, 1], ids=["earlier survivor", "without quorum"])
+def test_replica_that_a_survivor_left_behind_does_not_replace_in_sync_set(since: int) -> None:
+    alone = replace(IN_SYNC_SET, members={"n1": INCARNATIONS["n1"]}, generation=100)
+    abandoned = CopySet({"n2": INCARNATIONS["n2"]}, "n2", begun=300, generation=400, line="other")
+    replicas = {
+        "n1": DirectoryReplica(INCARNATIONS["n1"], ReplicaMetadata(copies=alone)),
+        "n2": DirectoryReplica(INCARNATIONS["n2"], ReplicaMetadata(copies=abandoned, since=since)),
+    }
+    group = make_group(alone, replicas)
+    assert decide_for(group).groups.get("shop", group.record).directories == alone
+
+
 WROTE_ALONE = ReplicaMetadata(
     copies=CopySet({"n2": "earlier.1"}, "n2", 2, 70, 140, "line"), since=IN_SYNC_SET.generation
 )
