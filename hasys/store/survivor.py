@@ -78,7 +78,7 @@ class Survivor:
         return {group.name: self._prospect_of(group) for group in groups if not group.owner}
 
     def _prospect_of(self, group: Group) -> Prospect:
-        node, assignment = self.config.name, group.assignment
+        node = self.config.name
         recorded = [data for data in data_of(group) if data.is_recorded or data.is_undecided]
         if not group.find_candidate(node):
             return Prospect.ELSEWHERE
@@ -87,9 +87,8 @@ class Survivor:
             return Prospect.CONTINUES
         if not is_in_sync(group, node) or any(data.is_undecided or group.name in self.outdated for data in recorded):
             return Prospect.OUTDATED if all(data.is_usable(node) for data in recorded) else Prospect.UNUSABLE
-        is_stopped = assignment.stopped and assignment.previous_node in ("", node) and not self.may_lack_changes
-        is_complete = all(is_stopped and data.proves_sync for data in recorded) or len(group.candidates) == 1
-        return Prospect.COMPLETE if is_complete else Prospect.UNCERTAIN
+        # Even a stopped group may have run since, on another node that continued alone.
+        return Prospect.UNCERTAIN if recorded and len(group.candidates) > 1 else Prospect.COMPLETE
 
     def build_generation(self, term: int, index: int, actor: str, wall_time: float) -> histories_pb2.History:
         """Return the beginning of the log that follows entry ``index`` of ``term``. This changes ``machine``.

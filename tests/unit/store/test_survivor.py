@@ -47,7 +47,7 @@ def rewrite(survivor: Survivor) -> GroupRecord:
         (ON_N2, {"held": {"web": 5}, "serving": WEB, "outdated": WEB}, Prospect.CONTINUES),
         (ON_N2, {"outdated": WEB}, Prospect.OUTDATED),
         (ONLY_ON_N2, {}, Prospect.UNUSABLE),
-        (replace(ON_N2, assignment=STOPPED), {}, Prospect.COMPLETE),
+        (replace(ON_N2, assignment=STOPPED), {}, Prospect.UNCERTAIN),
     ],
 )
 def test_survivor_becomes_the_source_unless_it_is_known_to_lack_writes(
