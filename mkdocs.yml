@@ -295,6 +295,7 @@ nav:
           - development/decisions/0074-stepping-aside.md
           - development/decisions/0075-freezing.md
           - development/decisions/0076-last-node-mode.md
+          - development/decisions/0077-survivor.md
           - development/decisions/0078-one-recovery-command.md
   - 한국어:
       - ko/README.md
