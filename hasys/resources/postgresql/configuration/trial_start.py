@@ -83,8 +83,8 @@ def _run(settings: ManagedConfig, lines: Sequence[str]) -> _Outcome:
     with tempfile.TemporaryDirectory(prefix="trial-", dir=parent) as name:
         directory = Path(name)
         selinux.set_type(directory, "postgresql_db_t")
-        (directory / "global").mkdir()
-        (directory / "pg_dynshmem").mkdir()
+        for subdirectory in ("global", "pg_dynshmem", "pg_notify"):
+            (directory / subdirectory).mkdir()
         (directory / "PG_VERSION").write_text(f"{cluster.version}\n")
         (directory / "postgresql.conf").write_text(join_lines(lines), "utf-8", "surrogateescape")
         options = {**_OVERRIDES, **_tls_options(cluster, last_values(lines), directory), "data_directory": name}
