@@ -210,7 +210,7 @@ class _Diagnosis:
         elif group.phase in _CHANGING_PHASES:
             # The only voter of a pair grants nothing while a peer that had returned is lost again.
             peers = self._situation.unconfirmed if self._status.cluster.policy else ()
-            if not self._propose(*(Step(Action.CONFIRM_OFF, node=name, risks=nodes_off([name])) for name in peers)):
+            if not any(map(self._propose_confirm_off, peers)):
                 plan.waits.append(_describe(group))
         elif not self._propose_start(group):
             plan.obstacles.append(_describe(group))
@@ -222,7 +222,7 @@ class _Diagnosis:
         if RELEASE_WAIT_CODE in codes:
             return False
         if node := next((codes[code]["node"] for code in FENCE_WAIT_CODES if code in codes), ""):
-            if is_new := self._propose(Step(Action.CONFIRM_OFF, node=node, risks=nodes_off([node]))):
+            if is_new := self._propose_confirm_off(node):
                 self._plan.expected += self._lossy_steps(group)
             return is_new
         accepted = list(self._accepted(group, Action.START, Action.RETRY, Action.SWITCHOVER))
@@ -235,6 +235,12 @@ class _Diagnosis:
         releases = [Step(Action.UNDRAIN, node=node.name) for node in nodes if node.state == "Drained"]
         releases += [Step(Action.END_MAINTENANCE, node=node.name) for node in nodes if node.maintenance]
         return self._propose(*releases) or self._propose(*self._forced_steps(group), *self._lossy_steps(group))
+
+    def _propose_confirm_off(self, node: str) -> bool:
+        """The confirmation concerns every group, so a sign of life of any of them rules it out."""
+        signs = self._situation.signs_of_life.values()
+        self._plan.obstacles += [sign for sign in signs if sign not in self._plan.obstacles]
+        return not signs and self._propose(Step(Action.CONFIRM_OFF, node=node, risks=nodes_off([node])))
 
     def _candidates(self, group: api.GroupView) -> list[str]:
         return [name for name in sorted(group.nodes) if name in self._nodes and self._request.node in ("", name)]

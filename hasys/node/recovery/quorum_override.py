@@ -233,7 +233,7 @@ def _explain_gateway_wait(node: str, group: str, guard_status: Mapping[str, Any]
         cause = msg("local_override.gateway_not_armed", "the other node may have continued alone")
     return msg(
         "local_override.gateway_waits",
-        "{node} waits, because {cause}; if that node is off, run 'hasys failover {group} --force --to {node}'",
+        "{node} waits, because {cause}; if that node is off, run 'hasys recover {group}' on {node}",
         node=node,
         cause=cause,
         group=group,

@@ -140,8 +140,6 @@ def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
     replace_file(config.standalone_marker, dataclass_json.encode(record))
     systemd.reload()
     shutdown.shut_down(config, persistent_object_cache.read_objects(config))
-    # A database can have changed its timeline until hasys stopped.
-    files = plan_standalone(config, record.groups, _passes_now).unit_set.files
     groups = {group.metadata.name: group for group in plan.groups}
     for item in databases:
         highest = groups[item.metadata.group].status.copies[item.metadata.name].number
@@ -149,6 +147,10 @@ def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
     for obj in plan.resources:
         if obj.config_file.spec.content:
             _write_config_file(obj.config_file.spec)
+    # A database can have changed its timeline until hasys stopped.
+    files = plan_standalone(config, record.groups, _passes_now).unit_set.files
+    if holders := addresses.find_other_holders(plan.resources, config.me):  # It was no proxy that failed a probe.
+        raise Refused(min(holders.values()))
     for name, text in plan.unit_set.files.items():
         (path := systemd.UNIT_DIR / name).parent.mkdir(mode=0o755, exist_ok=True)
         replace_file(

@@ -130,6 +130,11 @@ CASES = {
         ALL,
         "FenceConfirm n2 NodeOff",
     ),
+    "lost node answers": (
+        replace(cluster("Blocked", "Failover:n2!", n1="Lost", why=MAY_HOLD), signs_of_life={"other": "answers"}),
+        ALL,
+        "stuck",
+    ),
     "not released": (cluster("Blocked", "Failover:n2", why=reason(diagnosis.RELEASE_WAIT_CODE)), ALL, "stuck"),
     "other site silent": (
         cluster("Blocked", why=reason(diagnosis.SITE_WAIT_CODE, names="dr")),

@@ -258,7 +258,7 @@ def _invoke(arguments: Sequence[str], options: dict[str, str]) -> None:
 # ---------------------------------------------------------------- standalone mode
 def _find_responding_servers(config: NodeConfig) -> list[str]:
     """Return the other servers whose store accepts connections, which needs no valid certificate."""
-    servers = (member for member in observation.list_members(config) if member.runs_groups and member.has_store)
+    servers = (m for m in observation.list_members(config) if m.runs_groups and m.has_store and m.name != config.name)
     return [member.name for member in servers if find_running_member([member], config.name)]
 
 
@@ -266,9 +266,7 @@ def _other_servers(config: NodeConfig) -> list[str]:
     return [m.name for m in observation.list_members(config) if m.runs_groups and m.name != config.name]
 
 
-def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_run: bool) -> None:
-    record = mode.read_record(config) or mode.Record()
-    plan = mode.plan_standalone(config, [*record.groups, *([group] if group else [])])
+def _check_others_are_silent(config: NodeConfig, plan: mode.StandalonePlan) -> None:
     if names := ", ".join(_find_responding_servers(config)):
         raise Refused(
             msg(
@@ -280,6 +278,12 @@ def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_
         )
     if holders := addresses.find_other_holders(plan.resources, config.me):
         raise Refused(join_texts("; ", holders.values()))
+
+
+def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_run: bool) -> None:
+    record = mode.read_record(config) or mode.Record()
+    plan = mode.plan_standalone(config, [*record.groups, *([group] if group else [])])
+    _check_others_are_silent(config, plan)
     added = [name for name in plan.unit_set.units if name not in record.groups]
     objects = persistent_object_cache.read_objects(config)
     risks = [*nodes_off(_other_servers(config)), *observation.assess_replicas(config, objects, added)]
@@ -299,6 +303,7 @@ def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_
     if dry_run:
         return
     consent.confirm(risks)
+    _check_others_are_silent(config, plan)  # The question may have been open for long.
     if added or not record.is_prepared:
         echo(msg("standalone.stopping", "stopping hasys"))
         record = mode.enter(config, plan)
@@ -327,7 +332,7 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
             "standalone.others_win",
             "hasys is running on {names}, whose data can replace everything that {node} has written "
             "in standalone mode. "
-            "To keep the data of {node}, shut those machines down first.",
+            "To keep the data of {node} and give up theirs, shut those machines down first.",
             names=names,
             node=config.name,
         )
@@ -337,10 +342,21 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
         kinds = (RiskKind.DATA_LOSS, RiskKind.INCONSISTENT)
         implied = [Risk(kind, group, config.name) for group in record.groups for kind in kinds]
         implied += nodes_off(member.name for member in observation.list_members(config) if not member.runs_groups)
-        risks, request = list(nodes_off(_other_servers(config))), Request(node=config.name)
+        text = msg(
+            "standalone.this_node_wins",
+            "The data on {node} replaces that of the other servers. If one of them has served since standalone mode "
+            "began, its writes will be missing from the service.",
+            node=config.name,
+        )
+        risks = [*nodes_off(_other_servers(config)), Risk(RiskKind.UNKNOWN_LOSS, text=text)]
+        request = Request(node=config.name)
     _print_risks(risks)
     if not dry_run:
         consent.confirm(risks)
+        if not names and _find_responding_servers(config):
+            raise Refused(
+                msg("recover.plan_changed", "these steps differ from the confirmed ones; start the recovery again")
+            )
         mode.leave(config, record)
         _run(config, request, consent, timeout, {*risks, *implied})
         for group in (obj.group for obj in persistent_object_cache.read_objects(config)):

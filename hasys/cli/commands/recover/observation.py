@@ -77,6 +77,11 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
             raise
         silent = _list_stores(config) if config and isinstance(error, Unreached) else ()
         return replace(situation, error=str(error), absent=[m.name for m in silent if m.name != situation.node])
+    if config is not None and situation.status is not None and situation.unconfirmed:
+        lost, groups = set(situation.unconfirmed), situation.status.groups
+        waiting = {g.name for g in groups if g.phase not in SERVING_PHASES and not lost.isdisjoint(g.nodes)}
+        cached = (obj for obj in persistent_object_cache.read_objects(config) if ref_of(obj).group in waiting)
+        return replace(situation, signs_of_life=addresses.find_other_holders(cached, config.me))
     if config is None or not situation.absent:
         return situation
     if not config.me.runs_groups:

@@ -1,0 +1,48 @@
+"""The checks and warnings with which standalone mode begins and ends."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from hasys.cli.commands.recover import command
+from hasys.node.standalone import mode
+from hasys.node.standalone.units import UnitSet
+from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
+
+
+@pytest.fixture
+def changes(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Act as root on n1, and return the replacement of every function that would change the machine."""
+    monkeypatch.setenv("HASYS_NODE_CONFIG", str(cluster_dir / "n1" / "node.yaml"))
+    monkeypatch.setattr("hasys.portable.host.is_administrator", lambda: True)
+    monkeypatch.setattr(mode, "read_record", lambda _: mode.Record(groups=("web",)))
+    monkeypatch.setattr(mode, "plan_standalone", lambda *_: mode.StandalonePlan([], [], UnitSet(units={"web": []})))
+    replacement = Mock()
+    for module, name in ((mode, "enter"), (mode, "start"), (mode, "leave"), (command, "_run")):
+        monkeypatch.setattr(module, name, replacement)
+    return replacement
+
+
+@pytest.mark.parametrize(
+    ("flags", "responses", "code", "acts"),
+    [
+        ("--yes", ["", ""], "standalone.active", True),
+        ("--dry-run", [""], "standalone.plan", False),
+        ("", [""], "recover.not_confirmed", False),
+        ("--yes", ["", "n2"], "standalone.servers_respond", False),
+        ("--undo --yes", ["", ""], "standalone.this_node_wins", True),
+        ("--undo --yes", ["", "n2"], "recover.plan_changed", False),
+        ("--undo --yes", ["n2"], "recover.not_confirmed", False),
+        ("--undo --yes --accept-loss", ["n2"], "standalone.others_win", True),
+    ],
+)
+def test_other_server_is_checked_before_and_after_the_question(
+    hasys: Run, changes: Mock, monkeypatch: pytest.MonkeyPatch, flags: str, responses: list[str], code: str, acts: bool
+) -> None:
+    monkeypatch.setattr(command, "find_running_member", Mock(side_effect=responses))
+    result = hasys("recover", "--standalone", *flags.split())
+    assert (has_message(result.output, code), changes.called) == (True, acts), result.output
