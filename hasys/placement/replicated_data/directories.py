@@ -103,7 +103,7 @@ class Directories(ReplicatedData):
             return record
         stored = record.directories
         may_be_ahead = stored.kept and stored.writer not in eligibility.current_incarnations(self.group, view)
-        step = SITE_GENERATION_STEP if may_be_ahead else 1  # A lost owner may have advanced the generation alone.
+        step = SURVIVOR_GENERATION_STEP if may_be_ahead else 1  # A lost owner may have advanced the generation alone.
         if not self.is_recorded:  # A node that is down would return with a higher generation, and count as newer.
             reports = [replica.metadata for replica in self.group.directory_replicas.values() if replica.metadata]
             step = SITE_GENERATION_STEP + max((max(r.copies.generation, r.floor) for r in reports), default=0)

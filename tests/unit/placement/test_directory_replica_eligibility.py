@@ -18,7 +18,7 @@ from hasys.model.cluster_view import (
     Operation,
     OperationType,
 )
-from hasys.model.in_sync_set import SITE_GENERATION_STEP, CopySet, ReplicaMetadata
+from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet, ReplicaMetadata
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import directory_replica_eligibility, what_if
@@ -225,7 +225,8 @@ def test_replica_of_site_that_yielded_does_not_replace_in_sync_set() -> None:
 @pytest.mark.parametrize("since", [0, 1], ids=["earlier survivor", "without quorum"])
 def test_replica_that_a_survivor_left_behind_does_not_replace_in_sync_set(since: int) -> None:
     alone = replace(IN_SYNC_SET, members={"n1": INCARNATIONS["n1"]}, generation=100)
-    abandoned = CopySet({"n2": INCARNATIONS["n2"]}, "n2", begun=300, generation=400, line="other")
+    begun = 300 + 2 * SURVIVOR_GENERATION_STEP  # It continued alone, and was then forced.
+    abandoned = CopySet({"n2": INCARNATIONS["n2"]}, "n2", begun=begun, generation=begun + 100, line="other")
     replicas = {
         "n1": DirectoryReplica(INCARNATIONS["n1"], ReplicaMetadata(copies=alone)),
         "n2": DirectoryReplica(INCARNATIONS["n2"], ReplicaMetadata(copies=abandoned, since=since)),

@@ -8,7 +8,7 @@ import pytest
 
 from hasys.model.cluster_view import ClusterView, Fencing, Group, Operation, OperationType
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.in_sync_set import SITE_GENERATION_STEP, CopySet
+from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet
 from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP
 from hasys.placement.decision import FenceRequest
 from hasys.placement.group_redundancy_check import explain_not_redundant
@@ -50,7 +50,8 @@ def test_replica_that_the_store_lists_as_in_sync_needs_accepted_loss(group: Grou
 
 def test_forced_records_outrun_what_the_lost_node_did_alone() -> None:
     force = replace(FORCE, accept_loss=True)
-    assert decide(view_of(DIRECTORY, force), NOW).groups["shop"].directories.generation > SITE_GENERATION_STEP
+    generation = decide(view_of(DIRECTORY, force), NOW).groups["shop"].directories.generation
+    assert SURVIVOR_GENERATION_STEP < generation < SITE_GENERATION_STEP // 4, "it must not pass for a site takeover"
     record = decide(view_of(DATABASE, force), NOW).groups["shop"].copies["pg"]
     assert (record.owner, record.given_up, record.number) == ("", 3, 3 + OVERRIDE_TIMELINE_JUMP)
 
