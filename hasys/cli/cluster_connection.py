@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
 import click
 
@@ -66,14 +66,14 @@ def run_even_alone(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]
 
 
 async def _run_with_agent(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]], refusal: Exception) -> _Result:
-    from hasys.api.client import load_context
+    from hasys.api.client import Client, load_context
     from hasys.node.recovery.local_client import LocalClient, find_holding_agent
 
     context = load_context(context_path())
     if (state := await find_holding_agent(context)) is None:
         raise refusal
-    async with LocalClient(context, state, refusal) as agent:
-        return await task(agent)
+    async with Client(context) as servers:
+        return await task(cast("Client", LocalClient(servers, state, refusal)))
 
 
 class DurationParam(click.ParamType[float]):

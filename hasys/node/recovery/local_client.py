@@ -25,7 +25,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_names import farm_of, is_instance
 from hasys.model.placement_records import Phase
-from hasys.store.leader.database_status import database_view
+from hasys.store.leader.database_status import add_local_database_view
 from hasys.util.group_state_files import AGENT_SOCKET
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -76,21 +76,7 @@ class AgentState:
                 row = next((row for row in view.resources if row.name == name), None) or view.resources.add(name=name)
                 row.kind, row.node, row.state = kinds.kind_name(resource), node, resource.status.state
                 set_prose(row, message=get_prose(resource.status, "message"))
-                if obj.HasField("postgresql"):
-                    row.database.CopyFrom(_describe_database(group, obj.postgresql, node))
-
-
-def _describe_database(group: pb.Group, database: pb.PostgreSQL, node: str) -> api.DatabaseView:
-    view, report = database_view(group, database, None), database.status.copies.get(node)
-    for replica in view.replicas:
-        if report is not None and replica.node == node:
-            replica.state = report.state
-            replica.details.CopyFrom(report.postgresql)
-            set_prose(replica, message=get_prose(report, "message"))
-            if report.state == "Primary":  # The stored record dates from the last contact.
-                view.primary, view.timeline, view.acknowledgements = node, report.postgresql.timeline, 0
-                view.ClearField("synchronous_standbys")
-    return view
+                add_local_database_view(row, group, obj, node)
 
 
 async def read_agent_state(socket: Path) -> AgentState | None:
@@ -126,16 +112,18 @@ async def _exchange(socket: Path, request: bytes) -> bytes:
         return await reader.read()
 
 
-class LocalClient(Client):
-    """Takes lists, the status and the operations of held groups to the agent, and every other call to the servers.
+class LocalClient:
+    """A proxy for ``servers`` that takes lists, the status and the operations of held groups to the agent.
 
     ``refusal`` is the servers' error, which remains the answer to any operation that the agent cannot carry out.
     """
 
-    def __init__(self, context: Context, state: AgentState, refusal: Exception) -> None:
-        super().__init__(context)
-        self._state, self._refusal = state, refusal
+    def __init__(self, servers: Client, state: AgentState, refusal: Exception) -> None:
+        self._servers, self._state, self._refusal = servers, state, refusal
         self._pending: asyncio.Task[pb.Operation] | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._servers, name)
 
     async def _refresh(self) -> AgentState:
         if (state := await read_agent_state(self._state.socket)) is None:

@@ -48,5 +48,22 @@ def database_view(group: pb.Group, database: pb.PostgreSQL, view: ClusterView | 
     return result
 
 
+def add_local_database_view(row: api.ResourceView, group: pb.Group, obj: pb.Object, node: str) -> None:
+    """If ``obj`` is a database, add its status as ``node`` knows it without a leader."""
+    if not obj.HasField("postgresql"):
+        return
+    database = obj.postgresql
+    view, report = database_view(group, database, None), database.status.copies.get(node)
+    for replica in view.replicas:
+        if report is not None and replica.node == node:
+            replica.state = report.state
+            replica.details.CopyFrom(report.postgresql)
+            set_prose(replica, message=get_prose(report, "message"))
+            if report.state == "Primary":  # The stored record dates from the last contact.
+                view.primary, view.timeline, view.acknowledgements = node, report.postgresql.timeline, 0
+                view.ClearField("synchronous_standbys")
+    row.database.CopyFrom(view)
+
+
 def _is_reachable(node: str, view: ClusterView | None) -> bool:
     return view is not None and node in view.nodes and not condition_of(view.nodes[node], view).is_lost
