@@ -23,8 +23,7 @@ def main() -> None:
         if not config.object_cache_file.exists():
             return
         objects = api_pb2.ListResponse.FromString(config.object_cache_file.read_bytes()).objects
-        groups, resources = (obj.group for obj in objects), (obj.replicated_directory for obj in objects)
-        boot_views.mount_all(config.data_dir, config.run_dir, boot_views.directories_of(config.name, groups, resources))
+        boot_views.mount_all(config.data_dir, config.run_dir, boot_views.directories_among(config.name, objects))
     except (HasysError, OSError, DecodeError) as error:
         sys.exit(f"the replicated directories stay writable until the agent has started: {error}")
 

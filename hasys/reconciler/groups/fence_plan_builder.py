@@ -96,9 +96,10 @@ def freeze_scope(cache: ObjectCache, group: str) -> FreezeScope:
         or not all(resource_kind(resource).can_freeze(resource) for resource in resources)
     ):
         return FreezeScope.NEVER
-    has_replicas = any(resource_kind(resource).has_replicas for resource in resources)
-    kinds = {type(resource) for resource in resources}
-    is_behind_filter = pb.VirtualIP in kinds and pb.DnsName not in kinds
+    kinds = [resource_kind(resource) for resource in resources]
+    has_replicas = any(kind.has_replicas for kind in kinds)
+    can_bypass_filter = any(kind.may_publish_node_address for kind in kinds)
+    is_behind_filter = any(kind.has_filtered_address for kind in kinds) and not can_bypass_filter
     return FreezeScope.ALWAYS if has_replicas and is_behind_filter else FreezeScope.STALLS
 
 

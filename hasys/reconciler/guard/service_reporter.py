@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 import anyio
 
+from hasys.api.schema.kinds import resource_kind
 from hasys.config import TAKEOVER_POLICIES
 from hasys.guard.service_report import ServiceReport
 from hasys.model.farm_names import farm_of, is_instance
@@ -57,16 +58,15 @@ class ServiceReporter:
 
     def _may_have_replicas(self, group: str) -> bool:
         resources = self._agent.cache.resources(group).values()
-        is_replicated = any(isinstance(item, pb.PostgreSQL | pb.ReplicatedDirectory) for item in resources)
+        is_replicated = any(resource_kind(item).has_replicas for item in resources)
         return is_replicated or group in self._agent.held_groups
 
     def _could_start(self, group: str) -> bool:
         agent = self._agent
-        # Without a leader, nothing records that a DRBD replica was left behind.
-        has_volume = any(isinstance(item, pb.ReplicatedVolume) for item in agent.cache.resources(group).values())
+        needs_leader = any(resource_kind(item).handover_needs_leader for item in agent.cache.resources(group).values())
         gates = agent.cache.groups[group].spec.failover.gates
         has_problem = group in agent.readiness.problems or group in agent.roles.problems
-        return not (has_problem or has_volume) and all(agent.monitors.is_ok(group, gate) for gate in gates)
+        return not (has_problem or needs_leader) and all(agent.monitors.is_ok(group, gate) for gate in gates)
 
     def _anchor_of(self, name: str) -> str:
         """Return the group at the end of the chain of ``withGroup`` rules."""

@@ -132,6 +132,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
     has_replicas: bool = False
     """Whether each node has a replica that a monitor of type ``copy`` can watch."""
+    handover_needs_leader: bool = False
+    """Whether a failed Active of a pair must keep the resource's group while there is no leader."""
 
     editable: tuple[str, ...] = ()
     """The paths below ``spec`` that an editor may change, besides ``after`` and ``onStartFailure``.
@@ -145,6 +147,10 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Whether the resource can still act after the node's lease has expired."""
     can_freeze: Callable[[ResourceT], bool] = lambda resource: False
     """Return whether the resource is harmless to the next node with frozen cgroups and blocked addresses."""
+    has_filtered_address: bool = False
+    """Whether the resource gives clients an address that the guard blocks when the lease expires."""
+    may_publish_node_address: bool = False
+    """Whether the resource can direct clients to the node's own address, which the guard never blocks."""
     unmount_timeout: Callable[[ResourceT], float | None] | None = None
     """For a block device, return the seconds that a lost node gets to unmount it after its lease has expired.
 

@@ -55,6 +55,7 @@ KIND = ResourceKind[pb.DnsName](
     awaits_release=False,
     editable=("ttl", "addresses"),
     outlives_lease=False,  # An earlier writer never overwrites the name.
+    may_publish_node_address=True,
     can_freeze=lambda resource: True,
     columns=(
         Column("DNS NAME", lambda dns_name: dns_name.spec.name),

@@ -19,6 +19,7 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     claims=lambda volume: {"device": volume.spec.device, "drbdResource": volume.spec.drbd_resource},
     mount_point=lambda volume: volume.spec.mount_point,
     editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
+    handover_needs_leader=True,  # Nothing else records that a DRBD replica was left behind.
     unmount_timeout=lambda volume: duration_field_seconds(volume.spec, "unmount_timeout"),
     columns=(
         Column("RESOURCE", lambda volume: volume.spec.drbd_resource),

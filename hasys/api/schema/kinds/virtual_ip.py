@@ -196,6 +196,7 @@ KIND = ResourceKind[pb.VirtualIP](
     claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "connectionHold", "disableTickleAcks", "wayIn"),
     outlives_lease=False,  # The kernel blocks the address in time.
+    has_filtered_address=True,
     can_freeze=lambda vip: not vip.spec.bgp,  # The route must be withdrawn.
     columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),
 )

@@ -40,6 +40,11 @@ def directories_of(
     ]
 
 
+def directories_among(node: str, objects: Collection[pb.Object]) -> list[OfferedDirectory]:
+    """Like :func:`directories_of`, for objects of any kind."""
+    return directories_of(node, (obj.group for obj in objects), (obj.replicated_directory for obj in objects))
+
+
 def mount_all(data_dir: Path, run_dir: Path, directories: Iterable[OfferedDirectory]) -> None:
     """Cover the directories that hold a replica, unless their group was handled in this boot. Raises ``OSError``."""
     handled = uninstall_cleanup.recorded_mount_paths(run_dir)
