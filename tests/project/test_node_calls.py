@@ -23,6 +23,7 @@ RULES = {
             "node/support_bundle.py",
             "conversion/placement_input.py",
             "store/state_machine.py",
+            "reconciler/host/local_operations.py",  # It calls no node, but answers a call in place of the leader.
         },
     ),
     "takes a command apart": (r"\bspec\.command\[(?!0\])", set()),

@@ -32,6 +32,7 @@ ALLOWED_READERS = {
     "resources/postgresql/backup/primary.py": "the schedule of backups, which has a time of day",
     "guard/main.py": "log timestamps",
     "guard/crash_log.py": "the timestamp of a crash report, for the history",
+    "guard/freezer.py": "the timestamps of a freeze and a thaw, for the history",
     "lab/registry.py": "the age of a directory that a killed lab left behind",
     "cli/commands/cert.py": "the remaining validity of a certificate",
     "resources/virtual_ip/addresses.py": "display of when a foreign address appeared on the interface",
