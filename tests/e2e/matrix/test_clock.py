@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.matrix.clocks import build_clock_library
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, MANIFEST, VIP, cluster_or_skip, pause
-from tests.support.lab.faults.clocks import build_clock_library
 from tests.support.lab.instrumented import Cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
