@@ -53,6 +53,7 @@ ROTATION = {
     },
     "histories": "histories TIMES=30 HASYS_TIMES=30",
     "lifecycle": "lifecycle ARGS='--minutes 20 --seed {seed}'",
+    "lifecycle-lasting": "lifecycle ARGS='--lasting --minutes 20 --seed {seed}'",
     "chaos": "chaos ARGS='--minutes 2 --seed {seed}'",
     "disasters": "disasters ARGS='--minutes 2'",
     "restarts": "restarts ARGS='--times 12'",
