@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from random import Random
+from itertools import islice
 
 import pytest
 
 from tests import ROOT
 from tests.e2e.randomized.lifecycle.availability import Damage, ListedCase, Situation, deficit, has_served
-from tests.e2e.randomized.lifecycle.faults import FAULTS, choose_episode, parse_episode
-from tests.e2e.randomized.lifecycle.topologies import TOPOLOGIES
+from tests.e2e.randomized.lifecycle.faults import FAULTS, draw_episodes, parse_episode
+from tests.e2e.randomized.lifecycle.topologies import EPISODE_TOPOLOGIES, TOPOLOGIES
 
 ALWAYS = range(101)
 
@@ -61,11 +61,16 @@ def test_listed_cases_are_those_of_the_guarantees():
 
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 def test_random_episodes_cover_the_faults_and_can_be_repeated_by_name(topology):
-    rng = Random(1)
-    episodes = [choose_episode(TOPOLOGIES[topology], rng) for _ in range(1000)]
+    episodes = list(islice(draw_episodes(TOPOLOGIES[topology], 1), 1000))
     assert all(parse_episode(",".join(map(str, episode))) == episode for episode in episodes)
-    drawn = {injection.name for episode in episodes for injection in episode}
-    assert FAULTS.keys() - drawn <= {"rate-limit", "memory-pressure"}
+    drawn = [episode[-1].name for episode in episodes if episode[-1].name != "away"]
+    assert FAULTS.keys() - drawn[: len(set(drawn))] <= {"away", "rate-limit", "memory-pressure"}
+
+
+def test_topologies_begin_with_different_faults():
+    episodes = (episode for name in EPISODE_TOPOLOGIES for episode in islice(draw_episodes(TOPOLOGIES[name], 1), 8))
+    drawn = [episode[-1].name for episode in episodes if episode[-1].name != "away"]
+    assert len(drawn) == len(set(drawn))
 
 
 @pytest.mark.parametrize("text", ["", "flood", "away:n1", "hung-agent:tiebreaker"])

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.e2e.randomized.lifecycle import checks, episodes, faults, steps
+from tests.e2e.randomized.lifecycle import checks, episodes, faults, series, steps
 from tests.e2e.randomized.lifecycle.topologies import TOPOLOGIES
 from tests.e2e.randomized.lifecycle.workloads import INITIAL, Write
 from tests.e2e.randomized.lifecycle.world import AnnouncedLoss, World
@@ -57,7 +57,7 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[..., World]:
     def run(fault: str, serves: Serves, twin_serves: Serves = always) -> World:
         monkeypatch.setitem(faults.FAULTS, fault, replace(faults.FAULTS[fault], inject=lambda *_: nullcontext()))
         workload = client(serves)
-        workload.configure_mock(name="db", addresses={"home": ""}, serving_sites=lambda _: [])
+        workload.configure_mock(name="db", is_tracked=False, addresses={"home": ""}, serving_sites=lambda _: [])
         cluster = Mock(nodes=("n1", "n2"), members=("n1", "n2"), folder=Path(), wait_settled=lambda _: "n1")
         world = World(cluster, TOPOLOGIES["gateway"], [workload], Mock(), print, watch=Mock(unsafe=True))
         world.watch.asked.return_value = {}
@@ -92,6 +92,27 @@ def test_repaired_cluster_must_heal_without_a_command(play, monkeypatch: pytest.
     monkeypatch.setattr(steps, "restore", lambda world, _: world.command("n1", "retry", "db"))
     (outage,) = play("reboot", always).outages
     assert "retry db" in outage
+
+
+def test_series_goes_on_with_a_new_cluster_after_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+    def run(world: Mock, seed: int, script: list[str], records: Path) -> None:
+        for episode in script:
+            if episode == "away":
+                raise checks.Violation("lost")
+            world.outages.append(f"{episode} on {records}")
+        raise series.Outages
+
+    worlds = [TimeoutError("boot"), nullcontext(Mock(outages=[])), nullcontext(Mock(outages=[]))]
+    monkeypatch.setattr(series, "running_world", Mock(side_effect=worlds))
+    monkeypatch.setattr(series, "run", run)
+    subject = series.Series(TOPOLOGIES["gateway"], ["directory"], 1, print)
+    subject.run(["stun-1s", "reboot", "away", "blackout"], 0, Path())
+    assert subject.violations == [
+        "--fault stun-1s  # during the setup: TimeoutError('boot')",
+        "--fault away  # Violation('lost')",
+        "reboot on cluster-2",
+        "blackout on cluster-3",
+    ]
 
 
 def test_quarantine_excuses_only_an_announced_loss(play, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 from hasys.lab.shell import LabError
 from tests.e2e.randomized.lifecycle.faults import FAULTS, TARGETS, parse_episode
 from tests.e2e.randomized.lifecycle.runner import run
+from tests.e2e.randomized.lifecycle.series import Series
 from tests.e2e.randomized.lifecycle.steps import STEPS
 from tests.e2e.randomized.lifecycle.topologies import EPISODE_TOPOLOGIES, STEP_TOPOLOGIES, TOPOLOGIES
 from tests.e2e.randomized.lifecycle.workloads import VARIANTS, WORKLOADS
@@ -31,6 +32,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--data", choices=WORKLOADS | VARIANTS, action="append", help="default: all but write-back")
     parser.add_argument("--steps", default="", help=f"run these first, in order: {', '.join(STEPS)}")
     parser.add_argument("--lasting", action="store_true", help="draw faults that stay, and compare with a control")
+    parser.add_argument("--skip", type=int, default=0, help="omit the seed's first episodes, to continue a lasting run")
     parser.add_argument(
         "--fault", action="append", default=[], metavar="NAME[:TARGET[+TARGET]][,...]",
         help=f"run these lasting faults first. Names: {', '.join(FAULTS)}. Targets: {', '.join(TARGETS)}",
@@ -62,8 +64,13 @@ def main() -> int:
     for name in names:
         _log(f"topology {name}, seed {options.seed}")
         began, records = time.monotonic(), Path("out") / f"lifecycle-{name}-{options.seed}"
+        if options.lasting:
+            series = Series(TOPOLOGIES[name], options.data, options.seed, _log, options.skip)
+            series.run(script, 60 * minutes / len(names), Path(f"{records}-{time.strftime('%H%M%S', time.gmtime())}"))
+            status |= bool(series.violations)
+            continue
         try:
-            with running_world(TOPOLOGIES[name], options.data, _log, with_controls=options.lasting) as world:
+            with running_world(TOPOLOGIES[name], options.data, _log) as world:
                 count = run(world, options.seed, seconds=60 * minutes / len(names), script=script, records=records)
         except (AssertionError, TimeoutError, LabError) as error:
             _log(f"VIOLATION: {error}\nThe logs are in {records}.")

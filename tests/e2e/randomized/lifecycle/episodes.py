@@ -6,10 +6,11 @@ import json
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
+from pathlib import Path
 from random import Random
 
 from hasys.util.waiting import Attempts
-from tests.e2e.randomized.lifecycle import availability, checks, faults, steps
+from tests.e2e.randomized.lifecycle import availability, checks, evidence, faults, steps
 from tests.e2e.randomized.lifecycle.availability import DEFICIT_SECONDS, RECOVERY_SECONDS, Damage, Situation
 from tests.e2e.randomized.lifecycle.faults import Injection
 from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE
@@ -29,8 +30,8 @@ _MAX_OBSERVATION_SECONDS = 150.0
 class Episode:
     """Runs once. An outage is recorded in ``world.outages``, so that the run goes on. Other violations end it."""
 
-    def __init__(self, world: World, rng: Random, injections: Sequence[Injection]) -> None:
-        self._world, self._rng, self._injections = world, rng, injections
+    def __init__(self, world: World, rng: Random, injections: Sequence[Injection], records: Path | None = None) -> None:
+        self._world, self._rng, self._injections, self._records = world, rng, injections, records
         self._damage: dict[str, Damage] = {}
         self._holders: dict[str, str] = {}
         """The node that last served each group."""
@@ -38,12 +39,28 @@ class Episode:
 
     def run(self) -> None:
         world, began = self._world, time.monotonic()
-        self._gather_groups()
-        with self._faults:
+        assert world.watch
+        try:
+            self._gather_groups()
+            with self._faults:
+                self._add_all()
+                world.log("  repair")
+            self._check_repaired()
+        finally:  # No lesser violation may hide these.
+            world.watch.assert_never_two(began)
+            checks.check_one_holder(world, began)
+
+    def _add_all(self) -> None:
+        try:
             for injection in self._injections:
                 if not self._add(injection):
                     break
-            world.log("  repair")
+        except Exception:
+            self._save_evidence("before-repair")
+            raise
+
+    def _check_repaired(self) -> None:
+        world = self._world
         self._damage.clear()
         if down := self._compare(time.time(), _STEADY_SECONDS):
             self._report(f"{down} stayed down after the repair")
@@ -53,8 +70,6 @@ class Episode:
         steps.restore(world, self._rng)
         if world.commands:
             self._report(f"the repaired cluster needed commands: {world.commands}")
-        assert world.watch
-        world.watch.assert_never_two(began)
 
     def _gather_groups(self) -> None:
         """Bring all groups to one node of the first site, so that the roles have one meaning."""
@@ -170,15 +185,24 @@ class Episode:
             times = workload.acknowledgements()
             if not (_is_steady(times) and any(began < moment <= began + RECOVERY_SECONDS for moment in times)):
                 return f"{workload.name} did not serve within {RECOVERY_SECONDS:g} s of hasys recover"
+            world.log(
+                f"    {workload.name} served {min(t for t in times if t > began) - began:.1f} s after the command"
+            )
         return ""
 
     def _report(self, problem: str) -> bool:
         world = self._world
-        world.outages.append(f"--fault {','.join(map(str, self._injections))}: {problem}")
+        world.outages.append(f"--fault {','.join(map(str, self._injections))}  # {problem}")
         world.log(f"OUTAGE: {world.outages[-1]}")
         if (node := self._surviving_node("n1", Damage.VOTE)) in world.powered():
             world.log(f"{node}# hasys status\n{world.output(node, 'status')}")
+        self._save_evidence(f"outage-{len(world.outages)}")
         return False
+
+    def _save_evidence(self, name: str) -> None:
+        if self._records is not None:
+            broken = [node for node, damage in self._damage.items() if damage is Damage.SERVER]
+            evidence.save(self._world, self._records / name, broken)
 
 
 def _is_steady(acknowledgements: Sequence[float], seconds: float = _STEADY_SECONDS) -> bool:

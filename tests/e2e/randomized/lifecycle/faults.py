@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import cycle, islice
 from random import Random
 
 from hasys.lab.machine import Machine
 from tests.e2e.randomized.lifecycle import fileserver
 from tests.e2e.randomized.lifecycle.availability import Damage, ListedCase, other_node
 from tests.e2e.randomized.lifecycle.steps import BOOT_SECONDS
-from tests.e2e.randomized.lifecycle.topologies import ARBITER, ROUTER, Topology
+from tests.e2e.randomized.lifecycle.topologies import ARBITER, EPISODE_TOPOLOGIES, ROUTER, Topology
 from tests.e2e.randomized.lifecycle.world import World
 from tests.support.lab.faults import certificates, clocks, disks, memory, network, processes
 from tests.support.lab.faults.disks import DATA, SYSTEM
@@ -84,26 +85,37 @@ def parse_episode(text: str) -> list[Injection]:
     return episode
 
 
-def choose_episode(topology: Topology, rng: Random) -> list[Injection]:
-    """Choose one fault, the loss of two members at once, or a fault after a member has gone for good."""
-    single = [Injection(name, (target,)) for name, fault in FAULTS.items() for target in fault.targets]
-    single = [injection for injection in single if injection.is_possible(topology)]
-    losses = [injection for injection in single if injection.name == "away"]
-    kind = rng.choices(("single", "together", "successive"), (6, 1, 3))[0]
-    if kind == "single":
-        return [rng.choice(single)]
-    if kind == "together":
-        return [Injection("away", tuple(loss.targets[0] for loss in rng.sample(losses, 2)))]
-    first = rng.choice(losses)
-    gone = (STANDBY,) if first.targets == (ACTIVE,) else first.targets
+def draw_episodes(topology: Topology, seed: int) -> Iterator[list[Injection]]:
+    """Yield episodes without end. Each round has every fault once, alone or after a member has gone for good.
 
-    def can_follow(second: Injection) -> bool:
-        # If hasys cannot run on the last node, only 'recover --standalone' helps, which needs systemd.
-        needs_systemd = gone == (STANDBY,) and second.targets == (ACTIVE,) and second.fault.damage is Damage.HASYS
-        needs_systemd &= second.name != "failing-agent"  # The running services do not depend on it.
-        return second.targets != gone and not second.fault.listed_case and not needs_systemd
+    The topologies begin at different places of the same round, so that a short run of each covers the most faults.
+    """
+    names, rng = Random(seed).sample(sorted(FAULTS), len(FAULTS)), Random(f"{seed} {topology.name}")
+    place = EPISODE_TOPOLOGIES.index(topology.name) if topology.name in EPISODE_TOPOLOGIES else 0
+    losses = _possible("away", topology)
+    for name in islice(cycle(names), place * len(names) // len(EPISODE_TOPOLOGIES), None):
+        if not (choices := _possible(name, topology)):
+            continue
+        (injection,) = rng.choices(choices, [4 if choice.targets == (ACTIVE,) else 1 for choice in choices])
+        earlier = [loss for loss in losses if _can_follow(loss, injection)]
+        yield [rng.choice(earlier), injection] if earlier and rng.random() < 0.25 else [injection]
+        if rng.random() < 0.15:  # Two lost members are no fault of their own, but most listed cases need them.
+            first, second = rng.sample(losses, 2)
+            is_successive = _can_follow(first, second) and rng.random() < 0.6
+            yield [first, second] if is_successive else [Injection("away", first.targets + second.targets)]
 
-    return [first, rng.choice([*filter(can_follow, rng.choice((single, single, losses)))])]
+
+def _possible(name: str, topology: Topology) -> list[Injection]:
+    injections = (Injection(name, (target,)) for target in FAULTS[name].targets)
+    return [injection for injection in injections if injection.is_possible(topology)]
+
+
+def _can_follow(loss: Injection, second: Injection) -> bool:
+    gone = (STANDBY,) if loss.targets == (ACTIVE,) else loss.targets
+    # If hasys cannot run on the last node, only 'recover --standalone' helps, which needs systemd.
+    needs_systemd = gone == (STANDBY,) and second.targets == (ACTIVE,) and second.fault.damage is Damage.HASYS
+    needs_systemd &= second.name != "failing-agent"  # The running services do not depend on it.
+    return second.targets != gone and not second.fault.listed_case and not needs_systemd
 
 
 def _machines(world: World, names: Sequence[str]) -> list[Machine]:
