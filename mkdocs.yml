@@ -297,6 +297,7 @@ nav:
           - development/decisions/0076-last-node-mode.md
           - development/decisions/0077-survivor.md
           - development/decisions/0078-one-recovery-command.md
+          - development/decisions/0079-certificate-renewal.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
