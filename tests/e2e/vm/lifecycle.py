@@ -5,6 +5,7 @@ The nodes are guests, and the witness runs on the host.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -42,7 +43,7 @@ class GuestWorld(World):
         settings = yaml.safe_load(self.cluster.client_settings.read_text())
         host = self.cluster.machine(node).spec.host
         settings["servers"] = [server for server in settings["servers"] if f".0.{host}:" in server]
-        file = self.cluster.client_settings.with_name(f"{node}.yaml")
+        file = self.cluster.client_settings.with_name(f"{node}-{threading.get_ident()}.yaml")
         file.write_text(yaml.safe_dump(settings))
         return file
 
