@@ -55,7 +55,8 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[..., World]:
     monkeypatch.setattr(World, "_run", lambda *_, **__: CommandResult(0, PLAN, ""))
 
     def run(fault: str, serves: Serves, twin_serves: Serves = always) -> World:
-        monkeypatch.setitem(faults.FAULTS, fault, replace(faults.FAULTS[fault], inject=lambda *_: nullcontext()))
+        for each in faults.parse_episode(fault):
+            monkeypatch.setitem(faults.FAULTS, each.name, replace(each.fault, inject=lambda *_: nullcontext()))
         workload = client(serves)
         workload.configure_mock(name="db", is_tracked=False, addresses={"home": ""}, serving_sites=lambda _: [])
         cluster = Mock(nodes=("n1", "n2"), members=("n1", "n2"), folder=Path(), wait_settled=lambda _: "n1")
@@ -86,6 +87,11 @@ def test_verdict(play, fault: str, serves: Serves, twin_serves: Serves, is_viola
     world = play(fault, serves, twin_serves)
     assert bool(world.outages) == is_violation
     assert [loss.group for loss in world.accepted_losses] == ["db"] * (fault == "lone-boot")
+
+
+@pytest.mark.parametrize(("fault", "is_listed"), [("away", True), ("failing-worker", False), ("failing-agent", False)])
+def test_missing_tiebreaker_excuses_only_an_active_that_is_silent(play, fault: str, is_listed: bool) -> None:
+    assert bool(play(f"away:tiebreaker,{fault}", lambda t: not 16 < t < 60).outages) != is_listed
 
 
 def test_repaired_cluster_must_heal_without_a_command(play, monkeypatch: pytest.MonkeyPatch) -> None:

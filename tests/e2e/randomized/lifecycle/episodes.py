@@ -105,7 +105,7 @@ class Episode:
         if down := self._compare(since, ABSENCE_SECONDS if is_long else OBSERVATION_SECONDS, expects_failover):
             situations = (Situation(world.topology, holders[group], before, self._damage) for group in down)
             cases = {fault.listed_case or situation.listed_case() for situation in situations}
-            if None in cases:
+            if None in cases or cases & fault.excluded_cases:
                 return self._report(f"{down} stayed down while the control served")
             world.log(f"    listed: {', '.join(case.value for case in cases if case)}")
             if problem := self._recover(down):
@@ -163,9 +163,11 @@ class Episode:
 
     def _recover(self, groups: Sequence[str]) -> str:
         """Do what an administrator does in a listed case, and describe what has failed."""
-        world, node = self._world, self._surviving_node(self._holders[groups[0]], Damage.HASYS)
+        world, usable = self._world, self._surviving_node(self._holders[groups[0]], Damage.HASYS)
+        node = self._surviving_node(usable, Damage.VOTE)
         broken = [name for name in world.powered() if self._damage.get(name) and name != node]
         self._faults.enter_context(faults.away(world, broken))  # The command asks to confirm that they are off.
+        self._damage |= dict.fromkeys(broken, Damage.SERVER)
         command = ("recover", "--config", world.config(node))
         plan = world.command(node, *command, "--dry-run", "-o", "json")
         if not plan.out.startswith("{"):

@@ -40,6 +40,8 @@ class Fault:
     targets: tuple[str, ...] = TARGETS
     listed_case: ListedCase | None = None
     """The exception to the rule that the fault is by its definition."""
+    excluded_cases: frozenset[ListedCase] = frozenset()
+    """The exceptions whose reason does not hold for this fault, although its damage fits them."""
     keeps_processes: bool = False
     """Whether the services must have the same process IDs afterward."""
     is_gradual: bool = False
@@ -259,3 +261,10 @@ FAULTS |= {
     name: replace(fault, is_gradual=name.startswith(_GRADUAL), needs_failover=name in _SERVICE_FAILURES)
     for name, fault in FAULTS.items()
 }
+# The store and the guard still answer, so the Standby cannot mistake these faults for a broken link.
+FAULTS |= {
+    name: replace(FAULTS[name], excluded_cases=frozenset({ListedCase.NO_TIEBREAKER}))
+    for name in ("failing-worker", "failing-data-disk", "read-only-data-disk")
+}
+# A group that cannot move can keep running without its agent.
+FAULTS["failing-agent"] = replace(FAULTS["failing-agent"], excluded_cases=frozenset(ListedCase))
