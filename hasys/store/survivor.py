@@ -66,6 +66,8 @@ class Survivor:
     """The groups that the agent has started completely."""
     outdated: frozenset[str]
     """The groups with which the other of two nodes has continued alone, as the arbiter or its heartbeats showed."""
+    standalone: frozenset[str] = frozenset()
+    """The groups that ran here without hasys, and whose data the operator has chosen over that of every other node."""
 
     @property
     def may_lack_changes(self) -> bool:
@@ -82,6 +84,8 @@ class Survivor:
         recorded = [data for data in data_of(group) if data.is_recorded or data.is_undecided]
         if not group.find_candidate(node):
             return Prospect.ELSEWHERE
+        if group.name in self.standalone:
+            return Prospect.UNCERTAIN
         wrote_last = all(data.last_primary == node for data in recorded)
         if group.name in self.held and (group.name in self.serving or wrote_last):
             return Prospect.CONTINUES
@@ -132,13 +136,14 @@ class Survivor:
         """Assign a group that this node holds to it, and leave every other group to placement."""
         node, before, held_epoch = self.config.name, group.assignment, self.held.get(group.name, 0)
         prospect = self._prospect_of(group)
-        is_overridden = held_epoch > before.epoch
+        is_standalone = group.name in self.standalone and prospect is not Prospect.ELSEWHERE
+        is_overridden = held_epoch > before.epoch or is_standalone
         if (before.node, before.epoch, prospect) == (node, held_epoch, Prospect.CONTINUES):
             return before
         if before.stopped and not is_overridden:
             return before.revoke_previous_holder() if before.previous_node in self.absent else before
         cause = msg("survivor.cause", "{node} continues alone", node=node)
-        moved = before.move_to(node if held_epoch else "", cause, revoke=True)
+        moved = before.move_to(node if held_epoch or is_standalone else "", cause, revoke=True)
         return replace(moved, epoch=max(moved.epoch, held_epoch) + EPOCH_JUMP)
 
     def _rewrite_replica_records(self, group: Group, resources: Mapping[str, Resource]) -> GroupRecord:
@@ -156,6 +161,8 @@ class Survivor:
             elif is_unknown:
                 generation = NewGeneration(is_restore=True, level=self.machine.cluster_level)
                 record = data.in_new_generation(record, generation, "")
+            if group.name in self.standalone and source == node:
+                record = data.with_external_writes(record, node)
             rank = self.membership.names.index(node)
             record = data.ahead_of_absent_nodes(record, rank, is_running=prospect is Prospect.CONTINUES)
             for name in resources.keys() & data.resources if source or is_unknown else ():

@@ -134,6 +134,10 @@ class ReplicatedData(ABC):
         """Leave only the replica on the survivor of two nodes. With ``is_at_risk``, the other may have run alone."""
         return record
 
+    def with_external_writes(self, record: GroupRecord, node: str) -> GroupRecord:
+        """Accept what was written to the only remaining replica while hasys was stopped."""
+        return record
+
     def ahead_of_absent_nodes(self, record: GroupRecord, rank: int, *, is_running: bool) -> GroupRecord:
         """Make the record prevail over what absent nodes have done, so that they quarantine their own writes.
 

@@ -130,6 +130,9 @@ class Directories(ReplicatedData):
             stored = stored.force_primary(survivor)
         return replace(record, directories=stored)
 
+    def with_external_writes(self, record: GroupRecord, node: str) -> GroupRecord:
+        return replace(record, directories=record.directories.force_primary(node))
+
     def ahead_of_absent_nodes(self, record: GroupRecord, rank: int, *, is_running: bool) -> GroupRecord:
         stored = record.directories
         if is_running or not stored.members:  # A running primary reports what it has changed alone.

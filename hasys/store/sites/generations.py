@@ -122,8 +122,30 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
     raw = directory.read(PENDING_FILE)
     if raw is None:
         return _startup_info(directory)
+    transition = _parse_transition(raw)
+    archive_log(directory, transition.name)
+    if transition.HasField("begin"):
+        _write_new_generation_journal(directory, transition.begin)
+    else:
+        log_files.replace_atomically(directory, KNOWN_MEMBERS_FILE, transition.join)
+    directory.remove_file(PENDING_FILE)
+    return _startup_info(directory)
+
+
+def cancel_transition(directory: LogDirectory) -> None:
+    """Withdraw the scheduled transition of a stopped store, or complete one that has begun to archive the log."""
+    if (raw := directory.read(PENDING_FILE)) is None:
+        return
+    suffix = _parse_transition(raw).name
+    if all(directory.read(f"{file}.{suffix}") is None for file in (SNAPSHOT_FILE, MARKERS_FILE, JOURNAL_FILE)):
+        directory.remove_file(PENDING_FILE)
+    else:
+        run_pending_transition(directory)
+
+
+def _parse_transition(raw: bytes) -> pb.Todo:
     try:
-        transition = pb.Todo.FromString(raw)
+        return pb.Todo.FromString(raw)
     except DecodeError:
         raise Refused(
             msg(
@@ -132,13 +154,6 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
                 path=PENDING_FILE,
             )
         ) from None
-    archive_log(directory, transition.name)
-    if transition.HasField("begin"):
-        _write_new_generation_journal(directory, transition.begin)
-    else:
-        log_files.replace_atomically(directory, KNOWN_MEMBERS_FILE, transition.join)
-    directory.remove_file(PENDING_FILE)
-    return _startup_info(directory)
 
 
 def _startup_info(directory: LogDirectory) -> StartupInfo:

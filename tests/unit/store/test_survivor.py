@@ -61,6 +61,14 @@ def test_survivor_becomes_the_source_unless_it_is_known_to_lack_writes(
     assert after.assignment.stopped == record.assignment.stopped
 
 
+@pytest.mark.parametrize("record", [ON_N2, ONLY_ON_N2, replace(ON_N2, assignment=STOPPED)])
+def test_group_that_ran_without_hasys_continues_from_this_replica(config: NodeConfig, record: GroupRecord) -> None:
+    after = rewrite(build(config, record, standalone=WEB))
+    assert (after.assignment.node, after.assignment.stopped) == ("n1", False)
+    assert after.directories.is_forced_by_user("n1")
+    assert [node for node in ("n1", "n2") if after.copies["db"].can_serve(node)] == ["n1"]
+
+
 def test_running_groups_are_not_restarted(config: NodeConfig) -> None:
     own = GroupRecord(Assignment("n1", 4))
     assert rewrite(build(config, own, held={"web": 4}, serving=WEB)).assignment == own.assignment
