@@ -33,6 +33,8 @@ STEP_ASIDE = 30
 """The guards of a pair announce their faults to each other, and yield groups without a leader."""
 FREEZING = 30
 """Guards can freeze a group whose lease expires. Keep-alives and grants carry the evidence for a thaw."""
+PROMOTABLE_MOVE_CHECK = 30
+"""The destination of a drain or a failback confirms that its promotable instances keep up."""
 POSTGRESQL_REPAIR = 30
 """Agents can change the settings of a PostgreSQL server that is down."""
 NODE_REPLIES = 29

@@ -520,6 +520,8 @@ class ClusterView:
     """Whether every member supports groups of mode Farm."""
     prepares_moves: bool = True
     """Whether every member supports recording the destination of a planned move."""
+    confirms_moves: bool = True
+    """Whether every member confirms that its promotable instances keep up when it is such a destination."""
     primary_site: str = ""
     """The site to whose nodes groups move automatically."""
     met_later_site: bool = False

@@ -187,6 +187,7 @@ class Controllers:
             two_node_takeover=mode.policy in TAKEOVER_POLICIES,
             farms=supports_farms,
             prepares_moves=self._machine.cluster_level >= cluster_level.DESTINATIONS,
+            confirms_moves=self._machine.cluster_level >= cluster_level.PROMOTABLE_MOVE_CHECK,
             changing_instances=self._farms.restarting_instances,
             primary_site=self._machine.primary_site,
             met_later_site=bool(self._machine.generations_behind or self._engine.status().generations_behind),
