@@ -447,10 +447,7 @@ class Guard:
         self.deps.loop.call_at(self.now() + RECONCILE_INTERVAL_SECONDS, self._reconcile_filters_periodically)
 
     def _ping_agent(self) -> None:
-        """Ping the agent, and give up all groups if it has been unresponsive for longer than the grace period.
-
-        Without an agent, nothing would repair or stop the groups.
-        """
+        """Ping the agent, and act if it has been unresponsive for longer than the grace period."""
         self.deps.push({"event": "ping"})
         # The agent had no ping to answer while this process was stalled.
         self.agent_seen_at = min(self.now(), self.agent_seen_at + max(0.0, self.now() - self._ping_due_at))
@@ -470,11 +467,15 @@ class Guard:
         self.deps.loop.call_at(self._ping_due_at, self._ping_agent)
 
     def _on_agent_unresponsive(self, reason: str) -> None:
-        """Fence all groups, unless no leader could then start them anywhere. In that case, only replace the agent."""
+        """Fence the groups that should stop or that another node would start, and replace the agent."""
         holder, agent = self.deps.holder, self.persistent_state.agent
         is_requested = self.agent_connected_at < self.deps.agent_stop_announced_at() <= self.now()
-        if is_requested or holder.policy == MAJORITY or holder.lease_status(self.now())[0]:
+        has_lease = holder.lease_status(self.now())[0]
+        has_older_leader = self.persistent_state.level < cluster_level.STEP_ASIDE  # It names no replaceable groups.
+        if is_requested or (has_older_leader and (holder.policy == MAJORITY or has_lease)):
             self.apply(holder.revoke_all_groups(reason))
+        elif has_lease and (revoked := [e for group in holder.replaceable for e in holder.revoke_group(group, reason)]):
+            self.apply(revoked)
         elif self.agent_connected and agent is not None:
             self.deps.log(f"killing the agent: {reason}")
             with suppress(OSError):

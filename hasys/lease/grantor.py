@@ -525,6 +525,8 @@ class Grantor(PossibleHolders):
             self._fenced_boots,
             frees_on_expiry=self.freed_by is ReassignmentCondition.EXPIRY,
         )
+        self.replaceable: Mapping[str, tuple[str, ...]] = {}
+        """The :attr:`Grant.replaceable` of each node. Placement keeps it up to date."""
         self.handovers: deque[tuple[str, str, int, float]] = deque(maxlen=MAX_HANDOVERS)
         """The group, node, epoch and time (leader's clock) of each first grant of an epoch by this leader.
 
@@ -543,6 +545,7 @@ class Grantor(PossibleHolders):
         self._grant_records.clear()
         self._highest_epochs.clear()
         self._farms.reset()
+        self.replaceable = {}
         self._latest_expiry = self._old_ttl_expiry = -_NEVER
         for guard in self._guards.values():
             guard.discard_previous_term_reports()
@@ -789,6 +792,7 @@ class Grantor(PossibleHolders):
             aligned_period(self.timing, now - proof.t_q, guard.slot), self.timing.fence_budget, tuple(continued),
             share_seq, shares, not probe and self._is_peer_excused(keepalive.node),
             self._undisputed_seconds(keepalive.node, now) if keepalive.frozen else None,
+            () if keepalive.override_age is None else self.replaceable.get(keepalive.node, ()),
         )  # fmt: skip
         guard.record_grant(grant, keepalive.boot, proof.t_q, now)
         return grant

@@ -207,6 +207,8 @@ class Grant:
 
     It is set only for a guard with frozen groups.
     """
+    replaceable: tuple[str, ...] = ()
+    """The groups to fence if the agent is lost. A guard that omits ``override_age`` would refuse this field."""
 
     @property
     def epoch(self) -> int:
@@ -392,8 +394,9 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
         ]
         shares = [[instance, to_hex(owned), to_hex(exclusive)] for instance, owned, exclusive in message.shares]
         newer: list[Any] = [True] if message.is_peer_off else []
-        if message.undisputed is not None:
-            newer = [message.is_peer_off, _floor_micros(message.undisputed)]
+        if message.undisputed is not None or message.replaceable:
+            undisputed = None if message.undisputed is None else _floor_micros(message.undisputed)
+            newer = [message.is_peer_off, undisputed, message.replaceable]
         farms = [[message.share_seq, shares]] if message.share_seq or newer else []
         return _GRANT, [
             message.leader,
@@ -543,9 +546,9 @@ class _BodyDecoder(JsonDecoder):
         )  # fmt: skip
 
     def grant(self) -> Grant:
-        leader, term, version, times, groups, withheld, probe, continued, farms, is_peer_off, undisputed = (
-            self.fixed_length_list(self.body, 11, _NO_FARMS, False, None)
-        )
+        values = self.fixed_length_list(self.body, 12, _NO_FARMS, False, None, [])
+        leader, term, version, times, groups, withheld, probe, continued = values[:8]
+        farms, is_peer_off, undisputed, replaceable = values[8:]
         share_seq, shares = self.fixed_length_list(farms, 2)
         age, ttl, keepalive, fence_budget = map(self.seconds, self.fixed_length_list(times, 4))
         return Grant(
@@ -554,4 +557,5 @@ class _BodyDecoder(JsonDecoder):
             keepalive, fence_budget, self.rows(continued, self.number),
             self.number(share_seq), self.rows(shares, self.buckets, self.buckets), self.flag(is_peer_off),
             None if undisputed is None else self.seconds(undisputed),
+            tuple(map(self.text, self.bounded_list(replaceable))),
         )  # fmt: skip

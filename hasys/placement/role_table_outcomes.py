@@ -12,8 +12,9 @@ from functools import partial
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, msg
-from hasys.model.placement_records import GroupFailureRecord, Phase
+from hasys.model.placement_records import GroupFailureRecord, NodeState, Phase
 from hasys.placement import (
+    agent_loss,
     failback,
     failover_limits,
     group_dependencies,
@@ -28,7 +29,7 @@ from hasys.placement import (
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
-from hasys.placement.node_conditions import discovery_deadline
+from hasys.placement.node_conditions import NO_AGENT, discovery_deadline
 from hasys.placement.role_table import AutomationPolicy, GroupSituation, Outcome, automation_policy_of
 
 FORGET_FAILURES_SECONDS = 600.0
@@ -60,7 +61,7 @@ def _stay_or_fail_back(builder: DecisionBuilder, name: str, cause: str) -> Phase
         builder.wait_start_time(group.seen.phase_since) + FORGET_FAILURES_SECONDS
     ):
         builder.set_group_record(name, replace(group.record, failures={}))
-    phase_override = _report_unavoidable_network_fault(builder, name)
+    phase_override = _report_unavoidable_network_fault(builder, name) or _report_lost_agent(builder, name)
     if phase_override is None:
         failback.reconcile(builder, name)
     return phase_override
@@ -85,6 +86,23 @@ def _report_unavoidable_network_fault(builder: DecisionBuilder, name: str) -> Ph
         reason=drawbacks,
     )
     return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
+
+
+def _report_lost_agent(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Report a group that stays on a node whose agent has been absent for the grace period."""
+    group, view = builder.groups[name], builder.view
+    node = builder.nodes[group.assignment.node]
+    if node.record.state is not NodeState.NOT_READY or builder.get_node_condition(node.name) != NO_AGENT:
+        return None
+    deadline = builder.wait_start_time(node.seen.state_since) + view.timing.agent_grace
+    if not builder.check_deadline_or_schedule(deadline) or agent_loss.is_replaceable(group, node, view):
+        return None
+    reason = msg(
+        "placement.runs_without_agent",
+        "the group is not monitored, because the agent of {node} is not running; run 'hasys doctor' on {node}",
+        node=node.name,
+    )
+    return _mark_degraded(group, reason)
 
 
 def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:

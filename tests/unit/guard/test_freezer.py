@@ -164,9 +164,9 @@ def test_restarted_guard_fences_even_if_the_kernel_has_time_left(frozen: GuardHa
     assert not successor.state_file.saved.frozen
 
 
-def test_group_is_fenced_if_no_agent_returns(frozen: GuardHarness) -> None:
+def test_group_stays_frozen_if_no_agent_returns(frozen: GuardHarness) -> None:
     frozen.loop.advance(TIMING.agent_grace + 1)
-    assert state_of(frozen) == "fenced"
+    assert state_of(frozen) == "frozen"
 
 
 def test_quorum_override_starts_the_group_anew(frozen: GuardHarness) -> None:

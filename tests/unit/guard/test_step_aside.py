@@ -14,10 +14,11 @@ from hasys.guard.protocol import Plan
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.worker_thread import WriteRejected
 from hasys.lease.gateway_wire import ACCEPTED, YIELDED, GroupState
+from hasys.lease.wire import Grant, encode
 from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.node_fault import NodeFault
 from hasys.node.recovery import lone_node
-from tests.support.guard.fakes import TIMING, FakeFileWriter, GuardHarness
+from tests.support.guard.fakes import KEY, TIMING, FakeFileWriter, GuardHarness
 from tests.support.guard.gateway_pair import Pair
 
 FAILED_WEB = {"web": "app: exited"}
@@ -149,3 +150,26 @@ def test_operator_can_have_the_groups_of_a_lone_node_fenced(pair, tmp_path, monk
         pair.guard.agent_connected_at = pair.guard.now() + 1
     pair.loop.advance(pair.guard.deps.agent_grace + 2)
     assert bool(pair.guard.persistent_state.plans) == has_agent_returned
+
+
+def test_node_without_an_agent_fences_only_what_the_leader_can_replace():
+    node = GuardHarness()
+    node.set_level(STEP_ASIDE)
+    node.guard.start()
+    groups = (("web", 1, 1), ("db", 1, 1))
+    for group in groups:
+        node.guard.plan(Plan(*group, ()))
+
+    def held_after(seconds, *replaceable):
+        for _ in range(int(seconds / 0.05)):
+            last = node.sockets.sent[-1]
+            grant = Grant(
+                "demo", "n2", 1, "n1", last.seq, last.nonce, 1, 0, TIMING.ttl, groups, replaceable=replaceable
+            )
+            node.guard.on_datagram(encode(grant, KEY))
+            node.loop.advance(0.05)
+        return node.holder.held_groups().keys()
+
+    assert held_after(TIMING.agent_grace - 1, "web") == {"web", "db"}
+    assert held_after(TIMING.agent_grace) == {"web", "db"}
+    assert held_after(2, "web") == {"db"}

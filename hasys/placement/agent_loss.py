@@ -1,0 +1,42 @@
+"""Decide which groups a node gives up when its agent is lost (docs/development/decisions/0074).
+
+Without an agent, a group's programs run unmonitored. That is better than a fence after which no node starts them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.placement import adoptions, farms, node_selection, replicated_data
+from hasys.placement.node_conditions import has_recent_contact
+from hasys.placement.role_table import AutomationPolicy, automation_policy_of
+
+
+def find_replaceable_groups(view: ClusterView) -> dict[str, tuple[str, ...]]:
+    """Return, for each reachable node without an agent, the groups that its guard fences after the grace period."""
+    return {
+        node.name: tuple(name for name, group in view.groups.items() if is_replaceable(group, node, view))
+        for node in view.nodes.values()
+        if not node.seen.agent_alive and has_recent_contact(node, view)
+    }
+
+
+def is_replaceable(group: Group, node: Node, view: ClusterView) -> bool:
+    """Return whether the group should stop on the node anyway, or another node would serve it after a fence."""
+    assignment = group.assignment
+    if assignment.node != node.name:
+        return assignment.previous_node == node.name and node.name in group.seen.may_hold
+    if (farm := view.groups.get(group.owner)) is not None:
+        return any(
+            farms.is_serving(instance, view) and view.nodes[name].seen.agent_alive
+            for name, instance in farms.instances_by_node(farm, view).items()
+        )
+    if adoptions.is_pinned(group) or automation_policy_of(group, view) is not AutomationPolicy.AUTO:
+        return False
+    if group.volumes or (view.uses_tokens and replicated_data.data_of(group)):
+        return False  # Only the agent demotes a DRBD volume, or reports what its node has written without the store.
+    released = {**node.seen.released, group.name: assignment.epoch}
+    fenced = view.with_node(replace(node, seen=replace(node.seen, released=released)))
+    successor = node_selection.select_node(group, fenced, without=[node.name])
+    return successor is not None and not node_selection.find_preflight_problem(successor, group, fenced)
