@@ -6,18 +6,12 @@ publishes its last position, and each Standby waits for that position before it 
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 
-import anyio
-
-from hasys.api.schema.kinds.ocf_resource import is_standard_agent
-from hasys.ocf.environment import SYSTEM_PATH
-from hasys.resources.ocf_promotable import mysql
+from hasys.resources.ocf_promotable import mysql, redis
 from hasys.resources.ocf_promotable.service import PromotableService
 from hasys.resources.ocf_promotable.shared_state import Change
-from hasys.util import async_commands
 from hasys.v1 import objects_pb2 as pb
 
 _PROPERTY = "hasys-last-position"
@@ -42,7 +36,7 @@ async def read_written(service: PromotableService) -> str:
     """Return the position of the last write, or "" for another product. Raise ``HasysError`` or ``OSError``."""
     if service.is_semisynchronous:
         return (await (await service.create_client()).read_primary()).position
-    is_redis = is_standard_agent(service.resource.spec.agent, ("redis",))
+    is_redis = redis.is_redis(service.resource.spec.agent)
     return await _query_redis(await service.load_parameters()) if is_redis else ""
 
 
@@ -56,13 +50,7 @@ async def has_received(service: PromotableService, position: str) -> bool:
 
 
 async def _query_redis(parameters: Mapping[str, str]) -> str:
-    """Return the replication ID and offset, or "" if Redis refuses. Connect as the resource agent does."""
-    config = os.fsdecode(await anyio.Path(parameters.get("config", "")).read_bytes())
-    environment = {"PATH": SYSTEM_PATH}
-    if passwords := re.findall(r"""^[ \t]*requirepass[ \t]+(["']?)(.*?)\1\s*$""", config, re.MULTILINE):
-        environment["REDISCLI_AUTH"] = passwords[-1][1]
-    socket = f"{parameters.get('rundir')}/{parameters.get('socket_name')}"
-    argv = parameters.get("client_bin", "redis-cli"), "-s", socket, "info", "replication"
-    result = await async_commands.run(argv, timeout=mysql.QUERY_TIMEOUT_SECONDS, environment=environment)
-    match = re.search(r"^master_replid:(\w+).*^master_repl_offset:(\d+)", result.stdout, re.MULTILINE | re.DOTALL)
+    """Return the replication ID and offset, or "" if Redis refuses."""
+    output = await redis.query(parameters, "info", "replication", timeout=mysql.QUERY_TIMEOUT_SECONDS)
+    match = re.search(r"^master_replid:(\w+).*^master_repl_offset:(\d+)", output, re.MULTILINE | re.DOTALL)
     return f"{match[1]}:{match[2]}" if match else ""
