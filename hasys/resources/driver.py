@@ -260,6 +260,13 @@ class Driver(ABC):
     async def run(self) -> None:
         """Start the resource and keep it running until cancelled. Return only after it has failed permanently."""
 
+    async def wait_for_repair(self) -> bool:
+        """After :meth:`run` has given up, return True as soon as the cause is gone, or False if that cannot be seen.
+
+        The resource then starts without waiting for the group's next retry. The call may be cancelled.
+        """
+        return False
+
     async def flush(self) -> None:
         """Do work that shortens a move while the resource still serves, such as writing cached data to disk.
 

@@ -217,6 +217,11 @@ class GroupReconciler:
         failed = (runner for runner in self._runners.values() if runner.has_given_up and not runner.stopping)
         return [runner for runner in failed if runner.driver.serves_file_system or (is_automatic and not runner.is_up)]
 
+    def _is_repair_ready(self) -> bool:
+        """Return whether a failed resource need not wait for the backoff, because the cause has ended."""
+        is_repaired = any(runner.is_repaired for runner in self._runners.values())
+        return is_repaired and self._context.get_supervision(self.name) is not Supervision.MAINTENANCE
+
     def _is_leaderless_retry_due(self) -> bool:
         """Return whether a resource has been failed for a while without a leader, which would order the retry."""
         if self._context.get_supervision(self.name) is Supervision.MAINTENANCE:
@@ -592,6 +597,8 @@ class GroupReconciler:
                     failed.append(runner)
         elif desired.should_run and self._is_leaderless_retry_due():
             failed = self._resources_to_retry()
+        elif desired.should_run and self._is_repair_ready():
+            failed = [runner for runner in self._resources_to_retry() if runner.is_repaired]
         else:
             return
         self._is_restarting |= any(runner.driver.was_mounted for runner in failed)

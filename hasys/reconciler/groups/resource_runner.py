@@ -41,12 +41,16 @@ class ResourceRunner:
         """Whether the resource has stopped and nothing of it is left on this machine."""
         self.adopted = False
         self.prepared = False
+        self.is_repaired = False
+        """Whether the driver has given up, and has since seen the cause end."""
         self.reported_state: State | None = None
         """The state for which the last event was recorded."""
         self._began_at = 0.0
         """The time at which the current start or stop began."""
         self._force = False
         self._is_warmed_up = False
+        self._repair_scope: anyio.CancelScope | None = None
+        """The scope of the task whose driver has given up, and waits for a repair."""
         self._tasks = tasks
         self._scope = anyio.CancelScope()
         self._idle = anyio.Event()
@@ -80,7 +84,11 @@ class ResourceRunner:
     @property
     def has_given_up(self) -> bool:
         """Whether the resource has failed and its driver has stopped retrying."""
-        return self.started and self._idle.is_set() and self.driver.condition.state is State.FAILED
+        return self.started and self._has_returned and self.driver.condition.state is State.FAILED
+
+    @property
+    def _has_returned(self) -> bool:
+        return self._idle.is_set() or self._repair_scope is self._scope
 
     async def adopt(self) -> None:
         """Check whether the resource was already running before this agent started."""
@@ -110,8 +118,9 @@ class ResourceRunner:
     def start(self) -> None:
         """Start the driver, or start it again after it has given up."""
         assert not self.stopping, "a stopping resource must not be started again"
-        assert self._idle.is_set(), "the driver is already running"
-        self.started = True
+        assert self._has_returned, "the driver is already running"
+        self._scope.cancel()
+        self.started, self.is_repaired = True, False
         self._began_at = anyio.current_time()
         self._start_driver_task()
 
@@ -167,7 +176,18 @@ class ResourceRunner:
                     State.FAILED,
                     msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e),
                 )
+            if driver.condition.state is State.FAILED and not scope.cancel_called:
+                await self._wait_for_repair(driver, scope)
         done.set()
+
+    async def _wait_for_repair(self, driver: Driver, scope: anyio.CancelScope) -> None:
+        self._repair_scope = scope
+        try:
+            if await driver.wait_for_repair() and not scope.cancel_called:
+                self.is_repaired = True
+                driver.context.on_change()
+        except Exception:  # The group's next retry still comes.
+            log.exception("%s: driver failed to wait for a repair", self.resource.metadata.name)
 
     async def _stop(self, scope: anyio.CancelScope, previous_done: anyio.Event, done: anyio.Event) -> None:
         await previous_done.wait()

@@ -144,3 +144,27 @@ async def test_unexpected_exception_in_stop_is_reported_and_retried() -> None:
         assert driver.condition.message == english("agent.internal_error", type="ZeroDivisionError", output="oops")
         await anyio.sleep(1)
         assert runner.gone
+
+
+class RepairedDriver(ScriptedDriver):
+    """A driver whose fault ends after it has waited for ten seconds."""
+
+    async def wait_for_repair(self) -> bool:
+        await anyio.sleep(10)
+        return True
+
+
+@pytest.mark.parametrize(
+    ("order", "calls"), [("", ["run"]), ("retry", ["run"] * 2), ("stop", ["run", "stop in order"])]
+)
+async def test_driver_that_has_given_up_reports_its_repair(order: str, calls: list[str]) -> None:
+    async with resource_runner(driver := RepairedDriver(run_error=TemporaryError("full"))) as runner:
+        runner.start()
+        await anyio.sleep(5)
+        assert runner.has_given_up
+        if order == "retry":
+            runner.start()
+        elif order == "stop":
+            runner.stop(force=False)
+        await anyio.sleep(30)
+        assert (driver.calls, runner.is_repaired) == (calls, order != "stop")
