@@ -18,6 +18,8 @@ SILENCE_TTLS = 5
 """The number of TTLs without a sign of life after which a node may exclude its peer."""
 ECHO_WINDOW, ECHOES_REQUIRED = 8, 4
 """An echo extends the lease only if this many of the most recent echoes have returned."""
+SLOW_EXCLUSION_SILENCES, SLOW_EXCLUSION_SHARE = 3, 0.75
+"""After a silence that is this many times as long, this share of the echoes suffices, except for a takeover."""
 LOSSY_GAPS = 4
 """The echoes count as lossy after this many gaps, if no run between them was long enough for an exclusion."""
 _MAX_SENT, _MAX_BOOTS = 128, 8
@@ -60,9 +62,11 @@ class PairLease:
         self._silence, self._silence_ends_at = 0.0, _DISTANT_PAST
         self._echoes: deque[_SentEcho] = deque(maxlen=ECHO_WINDOW)
         self._echoes_complete_since = self._echo_sent_at = _DISTANT_PAST
+        self._echoes_in_silence: deque[tuple[float, float]] = deque()
+        """The send time and the period of each recent echo that has returned since the last sign of life."""
         self._gap_count, self._first_gap_at = 0, _DISTANT_PAST
         self.is_lossy = False
-        """Whether echoes are lost so regularly that this node could not exclude its peer."""
+        """Whether echoes are lost so regularly that this node could not take a group over."""
 
     @property
     def interval(self) -> float:
@@ -131,6 +135,7 @@ class PairLease:
         return is_later and now - quoted_at <= self.ttl
 
     def _restart_silence(self, now: float, peer_ttl: float) -> None:
+        self._echoes_in_silence.clear()
         silence = SILENCE_TTLS * max(self.ttl, peer_ttl)
         if now + silence > self._silence_ends_at:
             self._silence, self._silence_ends_at = silence, now + silence
@@ -142,7 +147,7 @@ class PairLease:
         return Echo(self._echoes[-1].nonce)
 
     def on_echo(self, echo: Echo, now: float) -> bool:
-        """Process a verified echo, and return whether the peer is excluded at this moment.
+        """Process a verified echo, and return whether the peer is excluded at this moment, with complete echoes.
 
         Only an echo can exclude the peer, because it proves that every datagram that arrived before it has been read.
         """
@@ -170,7 +175,18 @@ class PairLease:
         self.until = max(self.until, sent.sent_at + self.answered.ttl)
         excluded = sent.sent_at >= max(self._silence_ends_at, self._echoes_complete_since + self._silence)
         self.is_peer_excluded |= excluded
+        if not self.is_peer_excluded:
+            self._count_toward_slow_exclusion(sent.sent_at)
         return excluded
+
+    def _count_toward_slow_exclusion(self, sent_at: float) -> None:
+        """Exclude the peer once the periods without an echo are too few to have kept its lease alive unheard."""
+        echoes, window = self._echoes_in_silence, SLOW_EXCLUSION_SILENCES * self._silence
+        echoes.append((sent_at, self.interval))
+        while echoes and echoes[0][0] <= sent_at - window:
+            echoes.popleft()
+        if sent_at - window >= self._silence_ends_at - self._silence:
+            self.is_peer_excluded = sum(period for _, period in echoes) >= SLOW_EXCLUSION_SHARE * window
 
     def _record_gap(self, ended_at: float) -> None:
         if not self._gap_count:

@@ -393,12 +393,27 @@ def test_other_loss_of_echoes_leaves_the_pair_armed(pair, nodes, period, unrepli
     assert (standby.rights.armed_groups(), standby.rights.ready_groups(standby.guard.time())) == (["web"], ready)
 
 
-def test_operator_unblocks_an_active_whose_echoes_became_lossy_after_the_loss_of_its_peer(pair):
+@pytest.mark.parametrize("period", [6, 20])
+def test_active_that_alone_loses_echoes_outlives_its_standby(pair, period):
+    pair.pass_some_echoes("n1", passing=period - 1, of=period)
+    pair.set_power("n2", on=False)
+    assert 14 * pair.ttl < pair.wait_until(lambda: pair.processes["n1"].rights.is_sole_owner("web"), 17 * pair.ttl)
+    pair.assert_writes_are_acknowledged()
+
+
+def test_incomplete_echoes_never_allow_a_takeover(pair):
+    pair.pass_some_echoes("n2", passing=19, of=20)
+    pair.set_power("n1", on=False)
+    pair.run_for(20 * pair.ttl)
+    assert not pair.processes["n2"].rights.records.desired
+
+
+def test_operator_unblocks_an_active_that_loses_too_many_echoes(pair):
     active = pair.processes["n1"]
     assert not active.rights.awaits_exclusion("web", active.guard.time())
-    pair.pass_some_echoes("n1", passing=19, of=20)
+    pair.pass_some_echoes("n1", passing=2, of=3)
     pair.set_power("n2", on=False)
-    pair.run_for(8.0)
+    pair.run_for(20 * pair.ttl)
     assert active.rights.awaits_exclusion("web", active.guard.time())
     active.rights.confirm_peer_off("web")
     pair.assert_writes_are_acknowledged()
