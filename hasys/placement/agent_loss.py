@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node
-from hasys.placement import adoptions, farms, node_selection, replicated_data
+from hasys.placement import adoptions, farms, group_rules, node_selection, replicated_data
 from hasys.placement.node_conditions import has_recent_contact
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 
@@ -34,9 +34,15 @@ def is_replaceable(group: Group, node: Node, view: ClusterView) -> bool:
         )
     if adoptions.is_pinned(group) or automation_policy_of(group, view) is not AutomationPolicy.AUTO:
         return False
-    if group.volumes or (view.uses_tokens and replicated_data.data_of(group)):
-        return False  # Only the agent demotes a DRBD volume, or reports what its node has written without the store.
+    followers = (view.groups[name] for name in group_rules.affected_groups(group.name, view) if name in view.groups)
+    if any(_needs_agent_to_move(g, view) for g in (group, *followers) if g.assignment.node == node.name):
+        return False
     released = {**node.seen.released, group.name: assignment.epoch}
     fenced = view.with_node(replace(node, seen=replace(node.seen, released=released)))
     successor = node_selection.select_node(group, fenced, without=[node.name])
-    return successor is not None and not node_selection.find_preflight_problem(successor, group, fenced)
+    return successor is not None and not node_selection.find_planned_move_problem(successor, group, fenced)
+
+
+def _needs_agent_to_move(group: Group, view: ClusterView) -> bool:
+    """Only the agent demotes a DRBD volume, or reports what its node has written without the store."""
+    return bool(group.volumes or (view.uses_tokens and replicated_data.data_of(group)))

@@ -73,3 +73,12 @@ def test_status_names_the_lost_agent_of_a_group_that_stays(standby, seconds, is_
     record = builder.groups["web"].record
     assert record.phase is (Phase.DEGRADED if is_degraded else Phase.RUNNING)
     assert has_message(record.reason, "placement.runs_without_agent") == is_degraded
+
+
+@pytest.mark.parametrize(
+    ("partner", "uses_tokens", "expected"), [("n2", False, ("web",)), ("n2", True, ()), ("", False, ())]
+)
+def test_anchor_stays_with_a_follower_that_cannot_move(partner, uses_tokens, expected):
+    record = ReplicaRecord(system="1", primary="n1", partner=partner)
+    follower = with_changes(WEB, name="db", copies={"data": record}, rules=replace(WEB.rules, with_group="web"))
+    assert find_replaceable_groups(replace(view_of(READY, WEB, follower), uses_tokens=uses_tokens))["n1"] == expected
