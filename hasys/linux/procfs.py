@@ -16,6 +16,8 @@ class ProcessStat(NamedTuple):
     start_time: int
     """The start time in clock ticks after boot."""
     parent: int
+    cpu_ticks: int
+    """The CPU time of all threads in clock ticks."""
 
     @property
     def is_alive(self) -> bool:
@@ -30,7 +32,7 @@ def stat(pid: int) -> ProcessStat | None:
         return None
     name, _, rest = text.partition("(")[2].rpartition(") ")  # a name may contain any character
     fields = rest.split()
-    return ProcessStat(name, fields[0], int(fields[19]), int(fields[1]))
+    return ProcessStat(name, fields[0], int(fields[19]), int(fields[1]), int(fields[11]) + int(fields[12]))
 
 
 def started_at(pid: int) -> int | None:

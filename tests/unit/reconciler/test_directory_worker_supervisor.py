@@ -193,3 +193,31 @@ async def test_frozen_worker_does_not_count_as_stuck(supervisor, tmp_path, is_fr
     supervisor.cgroup.mkdir(parents=True)
     (supervisor.cgroup / "cgroup.freeze").write_text(f"{is_frozen:d}\n")
     assert supervisor._is_worker_busy() == is_frozen
+
+
+@pytest.mark.parametrize(
+    ("role", "cores", "responds", "waits_for_disk", "is_killed"),
+    [
+        pytest.param(Role.WRITING, 1, False, False, True, id="spinning"),
+        pytest.param(Role.WRITING, 16, True, False, False, id="busy"),
+        pytest.param(Role.WRITING, 0.05, False, False, False, id="starved"),
+        pytest.param(Role.WRITING, 1, False, True, False, id="slow disk"),
+        pytest.param(Role.ENDING, 1, False, False, False, id="no clients"),
+    ],
+)
+async def test_spinning_primary_is_killed(monkeypatch, supervisor, role, cores, responds, waits_for_disk, is_killed):
+    killed = []
+
+    async def send_settings():
+        supervisor._silent_cpu_seconds *= not responds
+
+    monkeypatch.setattr(Cgroup, "kill", lambda cgroup: killed.append(cgroup))
+    monkeypatch.setattr(supervisor, "_is_worker_busy", lambda: True)
+    monkeypatch.setattr(supervisor, "_is_waiting_for_disk", lambda: waits_for_disk)
+    monkeypatch.setattr(supervisor, "_read_cpu_seconds", lambda: cores * anyio.current_time())
+    monkeypatch.setattr(supervisor, "_send_settings", send_settings)
+    monkeypatch.setattr(supervisor, "_notify_and_report_status", lambda: None)
+    supervisor._context.base_cgroup, supervisor.state = Cgroup(Path("unused")), control_protocol.State(role)
+    async with anyio.create_task_group() as supervisor._context.tasks:
+        await supervisor._kill_worker_when_stuck(anyio.move_on_after(30))
+    assert bool(killed) == is_killed

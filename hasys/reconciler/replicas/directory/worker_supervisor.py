@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -68,6 +69,8 @@ PROBE_TIMEOUT_SECONDS = 10.0
 """The time that the worker has to respond to a probe."""
 STUCK_CHECK_SECONDS, STUCK_CHECKS = 2.0, 9
 """A worker is killed after this many checks in a row have found it silent, although it was not waiting for a disk."""
+PRIMARY_SPIN_SECONDS, REPLICA_SPIN_SECONDS = 20.0, 300.0
+"""The CPU time after which a silent worker is killed. No client waits for a replica, so it may compute for longer."""
 MAX_FREEZE_SECONDS = 0.5
 """The longest time that a freeze may block the primary."""
 RESPONSE_TIMEOUT_SECONDS = 5.0
@@ -252,7 +255,7 @@ class WorkerSupervisor:
         self._end_reason = ""
         """The reason why the worker is no longer the primary, or ""."""
         self._liveness = LivenessProbe(self._is_waiting_for_disk)
-        self._silent_checks = 0
+        self._silent_checks, self._silent_cpu_seconds = 0, 0.0
         self._is_handling_message = False
         self._users: set[str] = set()
         self._paths: set[str] = set()
@@ -629,7 +632,7 @@ class WorkerSupervisor:
             self._context.tasks.start_soon(self._kill_worker_when_stuck, watch)
             try:
                 async for message in self._connection.messages():
-                    self._silent_checks, self._is_handling_message = 0, True
+                    self._silent_checks, self._silent_cpu_seconds, self._is_handling_message = 0, 0.0, True
                     await self._on_message(message)
                     self._is_handling_message = False
             finally:
@@ -637,14 +640,16 @@ class WorkerSupervisor:
                 watch.cancel()
 
     async def _kill_worker_when_stuck(self, scope: anyio.CancelScope) -> None:
-        """Kill a worker that is stopped or deadlocked, in any role. Unlike with a hung disk, a new worker helps.
+        """Kill a worker that is stopped, deadlocked or spinning. Unlike with a hung disk, a new worker helps.
 
         Checks are counted instead of seconds, so that a stall of the whole machine does not count.
         """
-        self._silent_checks = 0
+        self._silent_checks, self._silent_cpu_seconds = 0, 0.0
         with scope:
-            while self._silent_checks < STUCK_CHECKS:
+            while self._silent_checks < STUCK_CHECKS and not self._is_worker_spinning():
+                cpu_seconds = self._read_cpu_seconds()
                 await anyio.sleep(STUCK_CHECK_SECONDS)
+                self._count_silent_cpu_time(self._read_cpu_seconds() - cpu_seconds)
                 if self._is_handling_message or self._sent_settings is None or self._is_worker_busy():
                     self._silent_checks = 0
                     continue
@@ -657,6 +662,24 @@ class WorkerSupervisor:
                 self._end_reason = reason
             Cgroup(self.cgroup).kill()
             self._notify_and_report_status()
+
+    def _read_cpu_seconds(self) -> float:
+        ticks = sum(status.cpu_ticks for status in map(procfs.stat, Cgroup(self.cgroup).pids()) if status)
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def _count_silent_cpu_time(self, seconds: float) -> None:
+        """Count CPU time instead of elapsed time, so that a worker on an overloaded machine is not killed."""
+        if self._is_handling_message or self._sent_settings is None or self._is_waiting_for_disk():
+            self._silent_cpu_seconds = 0.0
+            return
+        before = self._silent_cpu_seconds
+        self._silent_cpu_seconds += min(max(seconds, 0.0), STUCK_CHECK_SECONDS)  # Several busy threads count as one.
+        if before < PROBE_AFTER_SECONDS <= self._silent_cpu_seconds:
+            self._context.tasks.start_soon(self._send_settings)
+
+    def _is_worker_spinning(self) -> bool:
+        is_primary = self.state is not None and self.state.role == Role.WRITING
+        return self._silent_cpu_seconds >= (PRIMARY_SPIN_SECONDS if is_primary else REPLICA_SPIN_SECONDS)
 
     def _is_worker_busy(self) -> bool:
         """Return whether any thread of the worker is running or waits for a disk, or the guard has frozen it."""
