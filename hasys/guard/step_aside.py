@@ -39,6 +39,7 @@ class StepAside:
         """Update the fault and the causes. Call this before a group is fenced for one of them."""
         deps, holder = self._deps, self._deps.holder
         self._report = deps.read_service_report() if holder.policy else ServiceReport()
+        holder.stopped = self._report.stopped
         disk_error = deps.disk_probe.error if deps.disk_probe else ""
         held, self._is_agent_lost = holder.held_groups(), bool(agent_error)
         self.causes = {

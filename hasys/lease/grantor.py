@@ -38,7 +38,7 @@ answered with a probe.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
 from hasys.config import GATEWAY, SAFE
@@ -513,6 +513,8 @@ class Grantor(PossibleHolders):
         self.cluster, self.leader, self.policy = cluster, leader, policy
         self._accepted_modes = {mode_on_wire(Mode(policy))}
         self._answers_outdated_guards = False
+        self.is_store_ready: Callable[[str], bool] = lambda node: True
+        """Returns whether the node's store has caught up, so that it can vote."""
         super().__init__(members, timing, ttl_max, policy, seed_ttl)
         self._highest_epochs: dict[str, int] = {}
         """The highest epoch of each group that this leader has granted or seen reported as held."""
@@ -621,7 +623,14 @@ class Grantor(PossibleHolders):
         if guard is None:
             raise DatagramRefused("unknown-node")
         is_third, is_outdated = keepalive.node in self._third_members, self._is_mode_outdated(keepalive)
-        if not is_outdated and not (self._has_third_voter if is_third else _mode_of(keepalive) in self._accepted_modes):
+        follows_mode = self._has_third_voter if is_third else _mode_of(keepalive) in self._accepted_modes
+        is_off = keepalive.node in assignments.fenced and not is_outdated
+        if proof is not None and is_off and self._must_dismiss(keepalive, proof, follows_mode=follows_mode):
+            return Grant(
+                self.cluster, self.leader, proof.term, keepalive.node, keepalive.seq, keepalive.nonce, proof.applied,
+                0.0, self.timing.ttl, probe=True, is_peer_off=True,
+            )  # fmt: skip
+        if not is_outdated and not follows_mode:
             raise DatagramRefused("other-policy", keepalive.node)  # both sides need the same policy
         is_leader = self._update_leadership(proof)
         guard.record_keepalive(keepalive, now)
@@ -647,6 +656,16 @@ class Grantor(PossibleHolders):
         for group, epoch in keepalive.held:
             self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
         return self._build_grant_or_probe(guard, keepalive, now)
+
+    def _must_dismiss(self, keepalive: KeepAlive, proof: LeadershipProof, *, follows_mode: bool) -> bool:
+        """Return whether a returning node stays confirmed to be off for now (docs/development/decisions/0077).
+
+        If it failed again before its store could vote, the only voter would need another confirmation.
+        """
+        if not proof.is_only_voter or self._has_third_voter or self.freed_by is ReassignmentCondition.EXPIRY:
+            return False
+        may_be_active = keepalive.confirmed or keepalive.held or keepalive.overrides or keepalive.lingering
+        return not follows_mode or not (may_be_active or self.is_store_ready(keepalive.node))
 
     def due_grants(
         self, now: float, proof: LeadershipProof | None, assignments: Assignments, nodes: Collection[str] | None = None

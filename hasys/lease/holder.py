@@ -146,6 +146,9 @@ class LeaseHolder:
         """The :attr:`Grant.replaceable` of the newest grant."""
         self.is_peer_off = False
         """Whether the newest grant rests on a confirmation that the other of two nodes is off."""
+        self._is_dismissed = False
+        self.stopped: Collection[str] = ()
+        """The groups that an operator has stopped without a leader. This node keeps its right to them."""
         self._lease = NodeLease()
         self.previous_lease_end = -_NEVER
         """The time on the local clock until which the previous guard had a lease."""
@@ -175,7 +178,7 @@ class LeaseHolder:
     @property
     def is_disarmed(self) -> bool:
         """Whether this node must not take a group over, although its policy has takeovers."""
-        return self.stage == DISARMED
+        return self.stage == DISARMED or self._is_dismissed
 
     def set_mode(self, mode: Mode, now: float) -> list[Effect]:
         """Follow the rules of ``mode`` from now on, without interrupting a group (docs/development/decisions/0049).
@@ -377,10 +380,13 @@ class LeaseHolder:
         Call :meth:`expire` first, and read ``now`` before the keep-alive is sent.
         """
         seq, nonce, stores = self.schedule.advance(now)
+        # A stopped group is only retained until it is granted again, so that the peer's quorum override prevails.
+        idle = {g for g in self.stopped if g not in self.granted_groups or self._lease.until <= now}
+        held = ((g, h) for g, h in self._held.items() if not (g in idle and h.right is HoldBasis.TOKEN))
         message = KeepAlive(
             self.cluster, self.node, self.boot, seq, nonce, self._confirmed,
             None if self._confirmed is None else max(0.0, now - self.answered_at),
-            tuple((g, h.epoch) for g, h in self._held.items() if h.until > now and h.override is None),
+            tuple((g, h.epoch) for g, h in held if h.until > now and h.override is None),
             self.epochs.released_epochs_to_report(), health,
             tuple((g, h.epoch, h.override.self_renewing) for g, h in self._held.items() if h.override is not None),
         )  # fmt: skip
@@ -434,7 +440,9 @@ class LeaseHolder:
             return [*effects, GrantIgnored("not mine")]
         if sent is None or sent[1] != grant.seq:
             return [*effects, GrantIgnored("unknown nonce")]
-        if (grant.term, grant.version) < self._newest_grant:
+        if grant.is_dismissal and sent[0] > self.answered_at:
+            return effects + self._on_dismissal(grant, now)
+        if grant.is_dismissal or (grant.term, grant.version) < self._newest_grant:
             return [*effects, GrantIgnored("older")]
         self._record_received_grant(grant, now)
         closing, opening = self.instances.on_grant(grant)
@@ -452,7 +460,14 @@ class LeaseHolder:
         effects += opening
         return effects if grant.probe else effects + self._drop_ungranted_tokens(grant)
 
+    def _on_dismissal(self, grant: Grant, now: float) -> list[Effect]:
+        """Give up every right. Unlike any other answer, this gives no lease and arms no takeover."""
+        self._is_dismissed = True
+        self.on_grant_ignored(now)
+        return self.revoke_all_groups(_describe_revocation(grant)) + self._drop_ungranted_tokens(grant)
+
     def _record_received_grant(self, grant: Grant, now: float) -> None:
+        self._is_dismissed = False
         self._newest_grant = (grant.term, grant.version)
         self._confirmed, self.answered_at = (grant.term, grant.seq), now
         self.granted_groups = frozenset(group for group, *_ in grant.groups)

@@ -211,6 +211,11 @@ class Grant:
     """The groups to fence if the agent is lost. A guard that omits ``override_age`` would refuse this field."""
 
     @property
+    def is_dismissal(self) -> bool:
+        """Whether the receiver itself counts as off, and must give up every right. Other probes lack that flag."""
+        return self.probe and self.is_peer_off
+
+    @property
     def epoch(self) -> int:
         """The epoch of the node's lease, which is the term of the granting leader."""
         return self.term

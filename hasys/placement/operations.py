@@ -295,6 +295,8 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
     if assignment.stopped:
         builder.start_operation(op, assignment.epoch)
         return ""
+    if op.actor == f"agent/{op.node}" and op.node != (group.quorum_override_holder or assignment.node):
+        return msg("placement.stop_outdated", "{node} no longer holds {group}", node=op.node, group=op.group)
     if group.is_moving:
         return "" if rule_enforcement.try_stop_while_yielding(builder, op) else _describe_move_in_progress(group)
     is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost

@@ -7,10 +7,12 @@ return of the peer's guard and the promotion of its store, in which the rules of
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
 
+from hasys.config.policy_mode import DISARMED, Mode
 from hasys.lease.grantor import Grantor
 from hasys.lease.leader_view_of_guards import LeadershipProof
 from hasys.lease.wire import Grant, KeepAlive
@@ -42,7 +44,7 @@ class OnlyVoter(Store):
 
     def on_keepalive(self, message: KeepAlive) -> None:
         super().on_keepalive(message)
-        if message.node in self.state.fenced:
+        if message.node in self.state.fenced and self.grantor.facts(self.time())[message.node].last_seen_boot:
             self.propose(WithdrawConfirmation(message.node))
 
 
@@ -137,3 +139,78 @@ def test_returning_node_is_not_armed_while_the_confirmation_stands() -> None:
     isolate_survivor_before_the_withdrawal(Grantor)
     with pytest.raises(Violation, match="S1a"):
         isolate_survivor_before_the_withdrawal(GrantorThatAnswersAtOnce)
+
+
+@POLICIES
+def test_peer_that_fails_again_before_its_store_votes_needs_no_second_confirmation(policy: str) -> None:
+    pair = start(policy)
+    continue_on_n2(pair)
+    pair.stores["n2"].grantor.is_store_ready = lambda node: False
+    for is_boot in (True, False):
+        pair.start_guard("n1", wiped=is_boot)
+        pair.assert_stays_active("n2", 4.0)
+        pair.machines["n1"].guard.stop()
+    assert not pair.disks["n1"]
+    pair.set_power("n2", on=False)
+    pair.set_power("n2", on=True)
+    assert pair.active_after(3.0) == "n2"
+
+
+def test_dismissed_node_takes_nothing_over() -> None:
+    pair = start("gateway")
+    continue_on_n2(pair)
+    pair.stores["n2"].grantor.is_store_ready = lambda node: False
+    pair.start_guard("n1", wiped=True)
+    pair.run_for(4.0)
+    pair.set_cable("n2")
+    pair.assert_stays_active("n2", 8.0)
+
+
+def test_node_that_has_missed_a_policy_change_gives_up_its_token() -> None:
+    pair, mode = start("safe"), Mode("alone-allowed", DISARMED)
+    continue_on_n2(pair)
+    guard = pair.machines["n2"].guard
+    guard.holder.set_mode(mode, guard.time())
+    pair.stores["n2"].grantor.set_modes([mode], pair.nodes)
+    pair.start_guard("n1", wiped=True)
+    pair.assert_stays_active("n2", 12.0)
+    assert not pair.disks["n1"]
+
+
+def stop_on_n1_without_a_leader(policy: str, seed: int = 0) -> Any:
+    pair = start(policy, seed)
+    if policy == "gateway":
+        pair.set_power("n2", on=False)
+        pair.wait_until_sole_owner("n1")
+        pair.split_network()
+        pair.set_power("n2", on=True)
+    pair.cut_link()
+    pair.assert_stays_active("n1", 3.0)
+    pair.machines["n1"].guard.holder.stopped = {"web"}
+    return pair
+
+
+@pytest.mark.parametrize("policy", ["safe", "arbiter"])
+@pytest.mark.parametrize("seed", range(3))
+def test_override_prevails_over_a_group_that_was_stopped_without_a_leader(policy: str, seed: int) -> None:
+    pair = stop_on_n1_without_a_leader(policy, seed)
+    activate = pair.world.activate  # n1 keeps its right, but nothing runs there.
+    pair.world.activate = lambda group, node, *lease: node == "n1" or activate(group, node, *lease)
+    assert pair.active_after(6.0) is None
+    guard = pair.machines["n2"].guard
+    guard.execute(partial(guard.start_override, "web", pair.final.groups["web"].epoch + 1))
+    assert pair.active_after(3.0) == "n2"
+    pair.heal()
+    pair.assert_stays_active("n2", 6.0)
+    (leader,) = pair.leaders()
+    facts = leader.grantor.facts(leader.time())["n2"]
+    assert "web" in {*facts.held, *facts.adopted_overrides}
+
+
+@POLICIES
+def test_stopped_group_is_granted_again_if_nobody_has_forced_it(policy: str) -> None:
+    pair = stop_on_n1_without_a_leader(policy)
+    pair.heal()
+    pair.assert_stays_active("n1", 6.0)
+    (leader,) = pair.leaders()
+    assert "web" in leader.grantor.facts(leader.time())["n1"].held

@@ -29,7 +29,8 @@ class ServiceReporter:
         """Write each change until cancelled."""
         written = None
         while True:
-            report = self.build_report() if self._agent.policy.mode.policy in TAKEOVER_POLICIES else ServiceReport()
+            has_takeovers = self._agent.policy.mode.policy in TAKEOVER_POLICIES
+            report = self.build_report() if has_takeovers else ServiceReport(stopped=frozenset(self._local_stops))
             if report != written:
                 try:
                     report.write(self._agent.config.run_dir)
