@@ -218,7 +218,7 @@ def _is_given_up(metadata: ReplicaMetadata, record: CopySet) -> bool:
     """Return whether a replica's set is that of another primary, without which the recorded one has continued."""
     if metadata.copies.writer == record.writer or metadata.copies.line == record.line:
         return False
-    if metadata.since:
+    if 0 < metadata.since <= record.generation:
         return metadata.newest_in_sync_set(record) is record
     # The store of another cluster generation decided it. A larger lead means a site takeover, not an earlier survivor.
     is_same_site = metadata.copies.generation < record.generation + SITE_GENERATION_STEP // 2
@@ -269,7 +269,17 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     missing = [
         node for node in nodes if node not in group.directory_replicas or not group.directory_replicas[node].incarnation
     ]
-    if awaited := [node for node in missing if not _was_never_primary(node, group, view)]:
+    awaited = [node for node in missing if not _was_never_primary(node, group, view)]
+    if awaited and _may_begin_without(awaited, group, view):
+        if not group.first_copy and not any(group.directory_replicas[n].has_files for n in nodes if n not in missing):
+            return msg(
+                "placement.directory_may_be_on_absent_node",
+                "the directories are empty, and their files may be on {names}; to start without them, set "
+                "spec.firstCopy: {node}",
+                names=", ".join(awaited),
+                node=next(node for node in nodes if node not in missing),
+            )
+    elif awaited:
         return msg(
             "placement.directory_reports_awaited",
             "cannot choose the initial directory replica: waiting for a report from {names}",
@@ -293,6 +303,18 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
         return initial_set(metadata, first)
     except Refused as e:
         return str(e)
+
+
+def _may_begin_without(absent: list[str], group: Group, view: ClusterView) -> bool:
+    """Return whether the directories are new, and the absent nodes are off. Those quarantine their files later."""
+    reports = [group.directory_replicas.get(node) for node in group.nodes_by_priority if node not in absent]
+    return (
+        (view.is_only_voter or bool(group.first_copy))
+        and all(node in view.nodes and view.nodes[node].record.fence_confirmed for node in absent)
+        and {group.first_copy, group.assignment.current_or_last_node}.isdisjoint(absent)
+        and any(report and report.incarnation for report in reports)
+        and not any(report and report.metadata and report.metadata.copies.generation for report in reports)
+    )
 
 
 def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:

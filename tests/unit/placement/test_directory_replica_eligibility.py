@@ -222,7 +222,7 @@ def test_replica_of_site_that_yielded_does_not_replace_in_sync_set() -> None:
     assert set(restored.members) == {"n2"}, "after a restore from an old backup, the newest replica counts"
 
 
-@pytest.mark.parametrize("since", [0, 1], ids=["earlier survivor", "without quorum"])
+@pytest.mark.parametrize("since", [0, 1, 300], ids=["earlier survivor", "without quorum", "both"])
 def test_replica_that_a_survivor_left_behind_does_not_replace_in_sync_set(since: int) -> None:
     alone = replace(IN_SYNC_SET, members={"n1": INCARNATIONS["n1"]}, generation=100)
     begun = 300 + 2 * SURVIVOR_GENERATION_STEP  # It continued alone, and was then forced.
@@ -266,3 +266,24 @@ def test_rebooted_replica_is_not_permitted_while_a_peer_that_wrote_alone_is_bein
     group = make_group(reports={"n1": DirectoryReplica(f"{BOOT}.8", INTACT), "n2": DirectoryReplica("", WROTE_ALONE)})
     stored = decide(replace(make_view(group), two_node_takeover=True), NOW).groups["shop"].directories
     assert (set(stored.members), stored.permitted) == ({"n2"}, "")
+
+
+@pytest.mark.parametrize(
+    ("report", "first_copy", "is_off", "code"),
+    [
+        ({"has_files": True}, "", True, ""),
+        ({}, "n1", True, ""),
+        ({}, "", True, "placement.directory_may_be_on_absent_node"),
+        ({"has_files": True}, "n2", True, "placement.directory_reports_awaited"),
+        ({"has_files": True}, "n1", False, "placement.directory_reports_awaited"),
+        ({"has_files": True, "metadata": INTACT}, "n1", True, "placement.directory_reports_awaited"),
+    ],
+)
+def test_new_directories_start_on_a_survivor(report, first_copy: str, is_off: bool, code: str) -> None:
+    reports = {"n1": DirectoryReplica(INCARNATIONS["n1"], **report)}
+    group = make_group(reports=reports, record=GroupRecord(), first_copy=first_copy)
+    view = make_view(group)
+    absent = replace(view.nodes["n2"], record=replace(view.nodes["n2"].record, fence_confirmed=is_off))
+    view = replace(view, nodes={**view.nodes, "n2": absent}, is_only_voter=True)
+    obstacle = directory_replica_eligibility.find_obstacle("n1", group, view)
+    assert has_message(obstacle, code) if code else not obstacle
