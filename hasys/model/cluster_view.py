@@ -531,6 +531,10 @@ class ClusterView:
     """
     awaited_members: tuple[str, ...] = ()
     """The members at other sites that must respond before a group that could also run there may start."""
+    awaited_survivor: str = ""
+    """Another member that has continued alone, and because of which no group may start."""
+    has_competitor: bool = False
+    """Whether that member, or a competing site, is reachable."""
     is_only_voter: bool = False
     """Whether the leader needs no other store, as after a survivor has continued alone."""
     two_node_takeover: bool = False

@@ -102,10 +102,12 @@ class EngineStatus:
 
     One of those members may have taken over while all members at this site were down.
     """
+    awaited_survivor: str = ""
+    """Another survivor, because of which no group may start (:mod:`hasys.store.raft.competing_survivors`), or ""."""
     generation: int = 0
     """The number of restores and site takeovers that led to this log."""
     competitor: str = ""
-    """A member at another site that serves with a log of another generation, or "" if none was seen recently."""
+    """A member of a competing site or a competing survivor, or "" if none was seen recently."""
     generations_behind: int = 0
     """The number of generations that this log must advance to exceed all that were seen at other sites, or 0."""
     leaderless_seconds: float = 0.0

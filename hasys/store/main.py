@@ -132,6 +132,10 @@ class Store:
         self.machine.subscribe(self._on_cluster_change)
         if isinstance(self.engine, RaftEngine):
             self.machine.subscribe(SnapshotScheduler(self.machine, self.engine.request_snapshot).on_change)
+            self.leases.grantor.is_store_ready = lambda node: node in self.engine.live_voters()
+            self.leases.admit_guard = self.engine.admit_guard
+            self.assigned.get_awaited_survivor = self.engine.awaited_survivor
+            self.api.may_compete = self.engine.may_compete
         self.leases.on_change(self._on_lease_change)
 
     def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
@@ -264,12 +268,19 @@ class Store:
     async def _raise_if_takeover_scheduled(self) -> None:
         """Raise ``TakeOverAsSite`` if ``hasys site recover`` has died before it could restart this store.
 
-        Otherwise the site would take over at some later restart, with an outdated state.
+        Otherwise the site would take over at some later restart, with an outdated state. For the same reason, withdraw
+        the fallback on an archived log once there is a new one.
         """
         await self.engine.wait_durable()  # By then, the engine has carried out what was scheduled before its start.
+        may_have_fallback = True
         async for _ in Attempts(math.inf, TAKEOVER_POLL_SECONDS):
             if await asyncio.to_thread(os.path.exists, self.config.data_dir / generations.PENDING_FILE):
                 self._exit_for_takeover()
+            if may_have_fallback and self.machine.cluster() is not None:
+                await self.engine.wait_durable()
+                with contextlib.suppress(OSError):
+                    await asyncio.to_thread((self.config.data_dir / generations.FALLBACK_FILE).unlink)
+                may_have_fallback = False
 
     def _exit_for_takeover(self) -> None:
         raise TakeOverAsSite(
@@ -371,7 +382,7 @@ def report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
     for error in failed:
         log.critical("%s", error)
         if isinstance(error, YieldToSite):
-            generations.schedule_yield(LogDirectory(config.data_dir), error.members)
+            generations.schedule_yield(LogDirectory(config.data_dir), error.members, to_survivor=error.to_survivor)
             TakeoverCheck(config.takeover_check_file).delete_record()
         if isinstance(error, NodeReplaced):
             replace_file(config.replaced_marker, b"")

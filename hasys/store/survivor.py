@@ -25,13 +25,12 @@ from hasys.store import cluster_policy
 from hasys.store.backup_restore import list_groups
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.log.membership import Membership, pack_snapshot
+from hasys.store.raft.competing_survivors import first_term_after
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import histories_pb2, store_pb2
 
 EPOCH_JUMP = 1_000
 """How far the epoch of a reassigned group advances, to pass those of overrides and of entries that the log lacks."""
-_TERM_TICK_SECONDS = 8
-"""The resolution of the time in a generation's first term. The time then stays below ``RECOVERY_JUMP``."""
 
 
 class Prospect(Enum):
@@ -94,14 +93,14 @@ class Survivor:
         # Even a stopped group may have run since, on another node that continued alone.
         return Prospect.UNCERTAIN if recorded and len(group.candidates) > 1 else Prospect.COMPLETE
 
-    def build_generation(self, term: int, index: int, actor: str, wall_time: float) -> histories_pb2.History:
+    def build_generation(self, term: int, index: int, actor: str) -> histories_pb2.History:
         """Return the beginning of the log that follows entry ``index`` of ``term``. This changes ``machine``.
 
-        The new term and index grow with the time, so that of two survivors the one that was confirmed later prevails.
+        The new term and index differ for each member, so that guards and watchers can tell two survivors apart.
         """
         name, previous = self.config.name, self.membership
-        term = (term // RECOVERY_JUMP + 1) * RECOVERY_JUMP + int(wall_time) // _TERM_TICK_SECONDS
-        index = max(index + RECOVERY_JUMP, int(wall_time * 1000))
+        rank = previous.names.index(name)
+        term, index = first_term_after(term, rank), index + (1 + rank) * RECOVERY_JUMP
         event = cluster_event("ContinuedAlone", node=name, names=", ".join(sorted(self.absent)))
         event.actor = actor
         command = store_pb2.Command(id=secrets.token_hex(8), actor=actor, time=now())

@@ -166,6 +166,8 @@ class ApiServer:
         )
         self._batcher = WriteBatcher()
         self._was_leader = False
+        self.may_compete: Callable[[str], bool] = lambda node: False
+        """Returns whether a node may have continued alone too."""
         self.bound: dict[str, int] = {}
         """The port on which the server listens, by address."""
         self.listening = asyncio.Event()
@@ -329,6 +331,11 @@ class ApiServer:
         caller = self.authenticate(context)
         return Caller(NODE, self._config.name) if self._authorizer.must_forward_as_member(path, caller) else caller
 
+    def _require_same_generation(self, method: RpcMethod, caller: Caller) -> None:
+        """Refuse the agent of another survivor, which would replace its replicas before an operator has chosen."""
+        if caller.role == NODE and self.may_compete(caller.name) and method.path.startswith("/hasys.v1.Resources/"):
+            raise Unavailable(msg("api.not_rejoined", "the store of {node} has not rejoined yet", node=caller.name))
+
     def leader_unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
         """Return the handler of a unary RPC on the leader."""
         serve, batched = method.serve, method.path in BATCHED_METHODS
@@ -338,6 +345,7 @@ class ApiServer:
             try:
                 request_id = get_request_id(context.invocation_metadata())
                 call = CallContext(self.authenticate(context), context.time_remaining(), request_id=request_id)
+                self._require_same_generation(method, call.caller)
                 if accepts_stale(request):
                     return await serve(request, call)
                 if not self.is_leader():
@@ -360,6 +368,7 @@ class ApiServer:
         async def handle(request: Message, context: Any) -> AsyncIterator[Message]:
             try:
                 call = CallContext(self.authenticate(context), context.time_remaining())
+                self._require_same_generation(method, call.caller)
                 async for response in stream(request, call):
                     yield response
             except HasysError as e:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from typing import TypeVar
 
 from hasys.api.schema.cluster_timing import complete_timing
@@ -452,7 +453,10 @@ class ResourcesService:
     async def confirm_policy_step(
         self, request: api_pb2.ConfirmPolicyStepRequest, call: CallContext
     ) -> api_pb2.ConfirmPolicyStepResponse:
-        """Record a node's progress in a policy change. A report on any other step is ignored."""
+        """Record a node's progress in a policy change. A report on an earlier step is ignored.
+
+        Only a survivor that has yielded reports a later step. The present step takes that number, so that it follows.
+        """
         call.caller.require_node(request.node, msg("permission.report", "report status"))
 
         async def write(part: int) -> api_pb2.ConfirmPolicyStepResponse:
@@ -461,6 +465,14 @@ class ResourcesService:
             is_current = cluster is not None and cluster.status.history == request.generation
             if is_current and updated != record and self._machine.node(request.node) is not None:
                 await self._writer.write(call, [cluster_policy.write_record(self._machine, updated)], part=part)
+            is_later = cluster is not None and (request.generation, request.step) > (
+                cluster.status.history,
+                record.step,
+            )
+            if is_later and not self._machine.generations_behind:  # A site advances its generation by a switchover.
+                mutation = cluster_policy.write_record(self._machine, replace(record, step=request.step))
+                mutation.put_status.cluster.status.history = request.generation
+                await self._writer.write(call, [mutation], part=part)
             return api_pb2.ConfirmPolicyStepResponse()
 
         return await retry_write_on_errors(write, Conflict)

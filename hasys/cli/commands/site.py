@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from hasys.api.schema.competing_survivors import describe_competing_survivors
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, require_context_path
 from hasys.cli.commands.site_checklist import checklist
@@ -144,6 +145,8 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     and copy the log of the other site. Data that was written at SITE since the takeover is set aside on its nodes.
 
     SITE is the name of the site or of one of its nodes. The first site may have no name.
+
+    If two servers of one site have each continued alone after 'hasys recover', name the server that steps down.
     """
     context_path = require_context_path()
     servers, status = asyncio.run(find_yielding_site(context_path, site))
@@ -151,7 +154,20 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
         status.cluster.home or FIRST_SITE_LABEL,
         ", ".join(serving_groups(status)) or msg("cli_site.no_group", "none"),
     )
-    if status.cluster.rival:
+    if describe_competing_survivors(status):
+        site_name = site
+        echo(
+            msg(
+                "cli_site.survivor_yield_plan",
+                "{name} will step down (groups running there: {groups}), and {node} continues. What {name} has written "
+                "alone goes to its quarantine; promotable OCF resources may overwrite it instead.",
+                name=site,
+                groups=groups,
+                node=status.cluster.rival,
+            ),
+            err=True,
+        )
+    elif status.cluster.rival:
         echo(
             msg(
                 "cli_site.yield_plan",

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from rich.console import Group as Stack
 from rich.text import Text
 
+from hasys.api.schema.competing_survivors import describe_competing_survivors
 from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.json_output import (
     format_failover_bound,
@@ -64,7 +65,7 @@ def render_status(
     events.
     """
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
-    parts: list[object] = [_cluster_summary(status.cluster)]
+    parts: list[object] = [_cluster_summary(status)]
     if status.cluster.last_node:
         parts += [_translated_text(get_prose(status.cluster, "last_node"), style="bold yellow")]
     if assumption := describe_assumption(status.cluster.policy, status.cluster.arbiter):
@@ -115,7 +116,8 @@ def _short_event_row(event: pb.Event, time_formatter: TimeFormatter) -> list[str
     return [time, Text(translate(event.reason), style=styled_state(event.type).style), message]
 
 
-def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
+def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
+    cluster = status.cluster
     items = [Text.assemble((translate("cluster "), "dim"), (cluster.name, "bold"))]
     if cluster.quorum:
         items += [
@@ -126,7 +128,9 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
         ]
     else:
         items += [_translated_text(format_no_quorum(cluster), style="bold red")]
-    if cluster.rival:
+    if choice := describe_competing_survivors(status):
+        items += [_translated_text(choice, style="bold red")]
+    elif cluster.rival:
         items += [
             _translated_text(
                 msg(

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -71,7 +70,7 @@ def continue_alone(plan: ContinuationPlan, timeout: float = 60.0) -> None:
             raise Refused(
                 msg("survivor.plan_outdated", "the situation has changed, so nothing was done; run the command again")
             )
-        generation = survivor.build_generation(journal.term, journal.last_index, actor, time.time())
+        generation = survivor.build_generation(journal.term, journal.last_index, actor)
         if survivor.held:  # Otherwise another site may have taken over, and the leader must ask it first.
             TakeoverCheck(config.takeover_check_file).record()
         generations.schedule_generation(directory, survivor.membership, generation)
@@ -99,8 +98,19 @@ def _not_a_voting_server(config: NodeConfig) -> Refused:
     )
 
 
+def _find_fallback(config: NodeConfig, directory: LogDirectory) -> LogDirectory | None:
+    """Return the log that this node gave up for a survivor, if that one failed before it could send its own."""
+    if not (suffix := directory.read(generations.FALLBACK_FILE)):
+        return None
+    with suppress(Refused):
+        if generations.replay_log(directory, config)[0].cluster() is not None:
+            return None
+    return generations.ArchivedLog(config.data_dir, suffix.decode())
+
+
 def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Journal]:
-    machine, journal, members = generations.replay_log(directory, config)
+    fallback = _find_fallback(config, directory)
+    machine, journal, members = generations.replay_log(fallback or directory, config)
     if machine.cluster() is None or not (journal.voting or config.name in members.current.left_behind):
         raise Refused(
             msg(
@@ -118,14 +128,14 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     others = [member for member in members.current.members if member.is_voter and member != me]
     responding = {member.name for member in others if find_running_member([member], config.name)}
     guard = _query_guard(config)
-    if guard["lease"]["valid"] or members.voters == (config.name,):
+    if guard["lease"]["valid"] or (members.voters == (config.name,) and not fallback):
         raise Refused(
             msg("survivor.has_quorum", "the cluster has quorum, so {node} need not continue alone", node=me.name)
         )
     responding |= grpc_event_loop.run(_fetch_heard_members(config)) & {member.name for member in others}
     if guard["peer_active"]:
         responding |= {member.name for member in others if member.runs_groups}
-    if len({config.name, *responding} & {*members.voters}) >= members.majority:
+    if responding and len({config.name, *responding} & {*members.voters}) >= members.majority:
         raise Refused(
             msg(
                 "peer_replacement.peer_answers",
@@ -138,6 +148,8 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     serving = frozenset(group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING))
     absent = frozenset(member.name for member in others) - responding
     outdated = frozenset((guard.get("arbiter") or guard.get("gateway") or {}).get("peer_standalone", ()))
+    if fallback:
+        outdated = frozenset(obj.group.metadata.name for obj in machine.list("Group"))
     return Survivor(config, machine, members.current, absent, held, serving, outdated), journal
 
 

@@ -14,7 +14,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.prose_fields import set_prose
-from hasys.config import SAFE, NodeConfig
+from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.config.policy_mode import DISARMED, Mode, StepNumber
@@ -66,8 +66,11 @@ class PolicyFollower(ChangeSender):
             return
         record = record or PolicyRecord(Mode(self._config.initial_policy))  # An older backup has been restored.
         number = StepNumber(cache.cluster_generation, record.step)
-        if number < self._number:
-            return  # The store that the agent watches is behind.
+        if number < self._number or (number == self._number and await self._has_saved_other_mode(record)):
+            # The store is behind. Unless it has been deposed, this node took its steps as a competing survivor.
+            generation, step = self._number
+            await self._confirm(api_pb2.ConfirmPolicyStepRequest(node=node, step=step + 1, generation=generation))
+            return
         obstacle = await self._complete_step(record, number)
         now = anyio.current_time()
         self._blocked_since = (self._blocked_since or now) if obstacle else None
@@ -82,6 +85,12 @@ class PolicyFollower(ChangeSender):
         if obstacle:
             await anyio.sleep(POLL_SECONDS)
             self.schedule_send()
+
+    async def _has_saved_other_mode(self, record: PolicyRecord) -> bool:
+        if record.absent or record.member or not record.mode.policy:
+            return False  # The node may follow the majority instead of the record's mode.
+        saved = self._saved or await to_thread.run_sync(SavedMode.read, self._config.mode_file)
+        return saved is not None and saved.mode != record.mode
 
     async def _complete_step(self, record: PolicyRecord, number: StepNumber) -> str:
         """Enter the record's mode, and return why the step is not complete, or ""."""
@@ -120,11 +129,11 @@ class PolicyFollower(ChangeSender):
         listed = load(self._config.path, SavedMode(saved.number, MAJORITY_MODE)).members
         if [SavedMode.describe_peer(member) for member in listed if member.name != self._config.name] == [saved.peer]:
             saved = replace(saved, peer=None)  # A later correction of node.yaml then takes effect.
-        if SavedMode.read(path) == saved:
+        if (before := SavedMode.read(path)) == saved:
             return
         load(self._config.path, saved)
         try:
-            if saved.mode.sealed_files and saved.mode.stage == DISARMED and self.mode.policy == SAFE:
+            if saved.mode.sealed_files not in ("", before.mode.sealed_files if before else ""):
                 sealed_arbiter_files.install(self._config, saved.mode.sealed_files)
             saved.write(path)
         except OSError as e:

@@ -46,6 +46,9 @@ class AssignmentCache:
         self._get_awaited = get_awaited
         self._awaited: Sequence[str] = ()
         """The result of ``get_awaited`` at the last full rebuild."""
+        self.get_awaited_survivor: Callable[[], str] = str
+        """Returns the competing survivor because of which no node may hold any group, or ""."""
+        self._awaited_survivor = ""
         self._assignments = Assignments({})
         self._stale: set[str] | None = None
         """The groups that must be read again. None means all groups."""
@@ -59,7 +62,7 @@ class AssignmentCache:
 
     def __call__(self) -> Assignments:
         """Return the current assignments. The same object is returned until something changes."""
-        if self._stale is None:
+        if self._stale is None or self.get_awaited_survivor() != self._awaited_survivor:
             self._rebuild_all()
         elif self._stale:
             self._rebuild_stale_groups(self._stale)
@@ -109,7 +112,7 @@ class AssignmentCache:
         nodes = {obj.node.metadata.name: obj.node for obj in self._machine.list("Node")}
         self._node_inputs = {name: _assignment_inputs(node) for name, node in nodes.items()}
         self._linger_times.clear()
-        self._awaited = self._get_awaited()
+        self._awaited, self._awaited_survivor = self._get_awaited(), self.get_awaited_survivor()
         groups = [obj.group.metadata.name for obj in self._machine.list("Group")]
         for deleted in self._overruns.keys() - set(groups):
             del self._overruns[deleted]
@@ -136,7 +139,7 @@ class AssignmentCache:
         group = self._machine.group(name)
         if group is None:
             self._overruns.pop(name, None)
-        if group is None or self._machine.next_generation_starter:
+        if group is None or self._machine.next_generation_starter or self._awaited_survivor:
             return None
         sites = {self._site_of(node.name) for node in group.spec.nodes} if self._awaited else ()
         return self._build_assignment(group) if len(sites) < 2 else None

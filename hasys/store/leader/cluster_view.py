@@ -126,6 +126,8 @@ class ViewBuilder:
             groups=self._last_groups,
             operations=self._pending_operations(now),
             awaited_members=status.awaited_remote,
+            awaited_survivor=status.awaited_survivor,
+            has_competitor=bool(status.competitor),
             is_only_voter=len(status.voters) == 1,
         )
 

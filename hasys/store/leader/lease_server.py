@@ -91,6 +91,8 @@ class LeaseServer:
             seed_ttl=config.initial_cluster_timing().ttl,
         )
         self.probes = PathReportTracker()
+        self.admit_guard: Callable[[wire.KeepAlive], bool] = lambda keepalive: True
+        """Returns whether a keep-alive concerns this store, and not a competing survivor."""
         self._engine = engine
         self._assignments = assignments
         self._last_assignments: Assignments | None = None
@@ -220,6 +222,8 @@ class LeaseServer:
             return
         if not isinstance(message, wire.KeepAlive):
             raise wire.DatagramRefused("not-a-keepalive")
+        if not self.admit_guard(message):
+            raise wire.DatagramRefused("other-survivor")
         relayed = route[1][:2] in self._store_addresses
         if self._engine.leadership_proof() is not None and not self._duplicates.accept_keepalive(
             message, self._now(), relayed=relayed

@@ -46,6 +46,8 @@ class Peer:
     """The random ID of the peer's process, from its last ``Hello``."""
     level: int = 0
     """The level that the peer supports, from its last ``Hello``, or 0 if unknown."""
+    survivor_generation: int = 0
+    """The ID of the peer's generation if that has left this member behind, from its last ``Hello``, or 0."""
     certificate_error: str = ""
     """Why the peer is unreachable, if the cause is a certificate's validity period."""
 

@@ -21,7 +21,7 @@ _NO_MEMBERS = Membership(())
 class YieldToSite(HasysError):
     """Another site has taken over and this site serves nothing, so this member must archive its log."""
 
-    def __init__(self, successor: str, members: Membership = _NO_MEMBERS) -> None:
+    def __init__(self, successor: str, members: Membership = _NO_MEMBERS, *, to_survivor: bool = False) -> None:
         super().__init__(
             msg(
                 "store_process.yielding",
@@ -29,7 +29,7 @@ class YieldToSite(HasysError):
                 node=successor,
             )
         )
-        self.members = members
+        self.members, self.to_survivor = members, to_survivor
 
 
 class NodeReplaced(HasysError):

@@ -200,6 +200,7 @@ class Transport:
         self._reject_other_generation(hello)
         peer = self.peers[receiver.name]
         self._reject_duplicate_peer_process(peer, hello.process)
+        self._reject_second_survivor(peer, hello)
         network = min(hello.network, len(peer.paths) - 1)
         superseded = [r for r in peer.receivers if r.network == network]
         peer.receivers.add(receiver)
@@ -226,6 +227,13 @@ class Transport:
                 f"another process is already connected as {peer.name}: two machines share one node "
                 "directory, or one is a clone"
             )
+
+    def _reject_second_survivor(self, peer: Peer, hello: pb.Hello) -> None:
+        """Keep two survivors from both filling an empty log, which accepts any generation."""
+        peer.survivor_generation = hello.history if hello.survivor_term else 0
+        connected = {other.survivor_generation for other in self.peers.values() if other.receivers}
+        if peer.survivor_generation and connected - {0, peer.survivor_generation}:
+            raise connections.PeerRejected(f"{peer.name} competes with the survivor that this member follows")
 
     def _reject_other_generation(self, hello: pb.Hello) -> None:
         """Reject a peer whose log is of another cluster generation, because the two logs would overwrite each other."""

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from hasys.config import Member
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.store.log.membership import Membership
+from hasys.store.raft.competing_survivors import CompetingSurvivors
 from hasys.store.raft.elections import NEVER, Elections
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_END
@@ -55,18 +55,6 @@ def must_yield(own_generation: int, is_serving: bool, peer_generation: int, peer
     return not is_serving and (peer_is_serving or own_generation < peer_generation)
 
 
-def is_superseded(own: Membership, hello: pb.Hello) -> bool:
-    """Return whether a survivor has continued without this member, which must then give up its log even if it serves.
-
-    Of two survivors, the later one prevails. A restore that began a generation of the same number is never given up.
-    """
-    if not hello.survivor_term:
-        return False
-    if own.survivor_term and own.generation == hello.number:
-        return (hello.survivor_term, hello.history) > (own.survivor_term, own.generation_id)
-    return hello.number > own.generation
-
-
 class CompetingSites:
     """This member's knowledge of sites that may have taken over.
 
@@ -83,6 +71,7 @@ class CompetingSites:
     ) -> None:
         self._state, self._tracker, self._heartbeats, self._append = state, tracker, heartbeats, append
         self._elections = elections
+        self.survivors = CompetingSurvivors(state, elections, CONTACT_TIMEOUT_SECONDS)
         self._started_at = state.now
         self._checked_at = NEVER
         """The last time, since this process started, at which it was known that no other site had taken over."""
@@ -169,6 +158,9 @@ class CompetingSites:
             )
         awaited = self.awaited_members()
         self.record_no_takeover()
+        if survivor := self.survivors.awaited:
+            self.survivors.forget(survivor)
+            return (*awaited, survivor)
         return awaited
 
     # ------------------------------------------------------------ contact with a competing site
@@ -177,9 +169,9 @@ class CompetingSites:
         return self.takeover_check_age is not None and self._elections.has_live_leader() and not self.has_successor()
 
     def find_competing_member(self) -> str:
-        """Return a recently connected member of a site that serves in another cluster generation, or ""."""
+        """Return a recently connected member of a competing site, a competing survivor, or ""."""
         name, seen_at = self._last_contact
-        return name if self._state.now - seen_at < CONTACT_TIMEOUT_SECONDS else ""
+        return name if self._state.now - seen_at < CONTACT_TIMEOUT_SECONDS else self.survivors.present
 
     def on_other_generation(self, peer: str, hello: pb.Hello) -> bool:
         """Record a peer whose log is of another generation, and return whether this member must yield to it.
@@ -187,7 +179,8 @@ class CompetingSites:
         Within one site, a voter yields only to a survivor. A non-voting member also yields if another member of its
         site has taken over, while it still replicates the lost site's log.
         """
-        if is_superseded(self._state.membership, hello):
+        past_grace = self._state.now >= self._started_at + STARTUP_GRACE_SECONDS
+        if hello.survivor_term and self.survivors.on_survivor(peer, hello, is_past_grace=past_grace):
             return True
         me, other = self._state.membership.get(self._state.name), self._state.membership.get(peer)
         if me is None or other is None or (me.site == other.site and me.is_voter and not self.has_successor()):
@@ -195,7 +188,6 @@ class CompetingSites:
         self.generations_behind = max(self.generations_behind, hello.number + 1 - self._state.membership.generation)
         if hello.serves:
             self._last_contact = peer, self._state.now
-        past_grace = self._state.now >= self._started_at + STARTUP_GRACE_SECONDS
         return past_grace and must_yield(
             self._state.membership.generation, self.is_serving(), hello.number, hello.serves
         )

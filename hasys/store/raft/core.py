@@ -96,6 +96,12 @@ class RaftCore(RaftState):
         if self.elections.request_votes(handed_over=handed_over):
             self.become_leader()
 
+    def campaign_above(self, now: float, term: int) -> None:
+        """As the leader, seek reelection at once in a term above ``term``."""
+        self._set_time_and_check_quorum(now)
+        self.become_follower(term)
+        self.become_candidate(handed_over=True)
+
     def become_leader(self) -> None:
         """Take over as leader after a majority has voted for this member."""
         self.tracker.start_term(self.now)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from hasys.config import Member, NodeConfig
+from hasys.lease.wire import KeepAlive
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.model.timing import Timing, format_seconds
@@ -178,6 +179,26 @@ class RaftEngine:
         This is ``EngineStatus.awaited_remote``, without the cost of building the whole status.
         """
         return self._core.competitors.awaited_members() if self._core is not None and self._core.is_leader else ()
+
+    def awaited_survivor(self) -> str:
+        """Return ``EngineStatus.awaited_survivor``."""
+        return self._core.competitors.survivors.awaited if self._core is not None else ""
+
+    def may_compete(self, node: str) -> bool:
+        """See :meth:`hasys.store.raft.competing_survivors.CompetingSurvivors.may_compete`."""
+        return self._core is not None and self._core.competitors.survivors.may_compete(node)
+
+    def admit_guard(self, keepalive: KeepAlive) -> bool:
+        """Return whether to answer a guard, and pass the term of another survivor that it has followed."""
+        core, transport, node = self._core, self._transport, keepalive.node
+        if core is None or transport is None or not core.membership.survivor_term:
+            return True
+        survivors, term = core.competitors.survivors, keepalive.confirmed[0] if keepalive.confirmed else 0
+        has_joined = node == core.name or (node in transport.peers and bool(transport.peers[node].receivers))
+        if has_joined and (needed := survivors.find_term_above(term)):
+            self._deliver_event_to_core(lambda now: core.campaign_above(now, needed))
+        is_holding = bool(keepalive.held or keepalive.overrides or keepalive.frozen)
+        return survivors.admit_guard(node, term, is_holding=is_holding, has_joined=has_joined)
 
     def on_change(self, callback: Callable[[], None]) -> None:
         self._on_change.add(callback)
@@ -361,6 +382,7 @@ class RaftEngine:
             await transport.stop()
 
     def _on_message(self, core: RaftCore, peer: str, message: pb.Message, network: int) -> None:
+        core.competitors.survivors.on_message(peer)
         self._deliver_event_to_core(lambda now: core.receive(now, peer, message, network))
         if message.HasField("heartbeat_answer"):
             self._callbacks.on_report(message.heartbeat_answer.sight.told)
@@ -368,7 +390,7 @@ class RaftEngine:
     def _on_other_generation(self, peer: str, hello: pb.Hello) -> None:
         """Handle a peer whose log belongs to another cluster generation, and stop if this member must yield."""
         if self._core is not None and self._core.competitors.on_other_generation(peer, hello):
-            self._stop_with_error(YieldToSite(peer, self._core.membership))
+            self._stop_with_error(YieldToSite(peer, self._core.membership, to_survivor=bool(hello.survivor_term)))
 
     def _deliver_event_to_core(self, step: Callable[[float], None]) -> None:
         """Deliver one event to the core. Any exception stops the engine."""
@@ -449,6 +471,7 @@ class RaftEngine:
                 YieldToSite(
                     core.competitors.find_competing_member() or msg("competing_site.another_site", "another site"),
                     core.membership,
+                    to_survivor=bool(core.competitors.survivors.present),
                 )
             )
         if (missing := core.admission.missing_voters(asyncio.get_running_loop().time())) != self._missing_voters:
@@ -466,6 +489,8 @@ class RaftEngine:
             self.leadership_proof() is not None,
             rejected_by,
             self.awaited_remote_members(),
+            self.awaited_survivor(),
+            core.competitors.survivors.present,
         )
         if state != self._notified_state:
             log.info("%s in term %d, leader %s", core.role, core.term, core.leader or "unknown")
@@ -509,6 +534,7 @@ def build_status(
         peer_reports={peer: (at, report.told) for peer, (at, report) in core.follower_connectivity_reports().items()},
         certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error},
         awaited_remote=core.competitors.awaited_members() if core.is_leader else (),
+        awaited_survivor=core.competitors.survivors.awaited,
         generation=core.membership.generation,
         competitor=core.competitors.find_competing_member(),
         generations_behind=core.competitors.generations_behind,

@@ -14,6 +14,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Collection, Mapping
 from itertools import chain, count
+from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -44,6 +45,8 @@ from hasys.v1 import objects_pb2, store_pb2
 PENDING_FILE = "history.todo"
 KNOWN_MEMBERS_FILE = "history.joins"
 """The members that were known when this member yielded. Some may have joined after its node.yaml was written."""
+FALLBACK_FILE = "history.fallback"
+"""The suffix of the log that this member has archived for a survivor, until it has that survivor's log."""
 START_TIMEOUT_SECONDS = 600
 """Time after a site switchover within which a group that does not start automatically is started on its destination."""
 
@@ -109,9 +112,23 @@ def replay_log(directory: LogDirectory, config: NodeConfig) -> tuple[ClusterStat
     return machine, journal, members
 
 
-def schedule_yield(directory: LogDirectory, membership: Membership) -> None:
+def schedule_yield(directory: LogDirectory, membership: Membership, *, to_survivor: bool = False) -> None:
     """Arrange for the next start to archive this member's log and replicate another site's. Raises ``OSError``."""
-    _write_transition(directory, pb.Todo(name=_archive_suffix(directory, membership), join=membership.encode()))
+    suffix = _archive_suffix(directory, membership)
+    if to_survivor:
+        log_files.replace_atomically(directory, FALLBACK_FILE, suffix.encode())
+    _write_transition(directory, pb.Todo(name=suffix, join=membership.encode()))
+
+
+class ArchivedLog(LogDirectory):
+    """Reads the files of a log that was archived under ``suffix``."""
+
+    def __init__(self, path: Path, suffix: str) -> None:
+        super().__init__(path)
+        self._suffix = suffix
+
+    def read(self, name: str) -> bytes | None:
+        return super().read(f"{name}.{self._suffix}")
 
 
 def run_pending_transition(directory: LogDirectory) -> StartupInfo:

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+from hasys.api.schema.competing_survivors import describe_competing_survivors
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
@@ -42,6 +43,10 @@ async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, 
         status = await any_client.status()
     all_servers = await _list_servers(context)
     site_name = next((node.site for node in status.nodes if node.name == site), site or status.cluster.home)
+    if choice := describe_competing_survivors(status):  # They are at one site, so only a node's name selects a side.
+        if site not in (status.cluster.leader, status.cluster.rival):
+            raise Refused(choice)
+        return await _query_survivor(context, site)
     addresses = {address for node in status.nodes if node.site == site_name for address in node.addresses}
     servers = tuple(server for server in all_servers if server.rpartition(":")[0].strip("[]") in addresses)
     if site_name == status.cluster.home:
@@ -57,6 +62,16 @@ async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, 
         )
     async with Client(replace(context, servers=servers)) as site_client:
         return servers, await site_client.status()
+
+
+async def _query_survivor(context: Context, name: str) -> tuple[tuple[str, ...], api.StatusResponse]:
+    from hasys.api.client import Client
+
+    async with Client(context) as client:
+        views = {view.name: view for view in (await client.members()).members}
+    servers = member_from_proto(name, views[name]).api_endpoints
+    async with Client(replace(context, servers=servers)) as client:
+        return servers, await client.status()
 
 
 async def surviving_servers_if_behind(context_path: Path, yielding_servers: tuple[str, ...]) -> tuple[str, ...]:

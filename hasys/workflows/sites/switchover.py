@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.competing_survivors import describe_competing_survivors
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import join_texts, msg
@@ -283,6 +284,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
 
     # Starting the groups would let both sites serve again. Without a name, the site that answers would step down.
     site = status.cluster.home or next((node.name for node in status.nodes if not node.site), status.cluster.leader)
+    site = status.cluster.leader if describe_competing_survivors(status) else site
     async with _track(cluster, stopping, "hasys site yield", f"hasys site yield {site}") as tracked:
         deadline = asyncio.get_running_loop().time() + timeout
         try:

@@ -90,6 +90,13 @@ async def test_node_keeps_its_third_voter_while_the_cluster_has_tokens(
     assert (config.members, config.policy, config.absent_voter) == (node.config.members, policy, absent)
 
 
+@pytest.mark.parametrize("step", [2, 5])
+async def test_node_that_took_other_steps_as_a_survivor_asks_for_a_later_one(node: Node, step: int) -> None:
+    await node.follow(PolicyRecord(SAFE_MODE, 5))
+    assert (await node.follow(PolicyRecord(Mode("arbiter"), step))).policy == "safe"
+    assert (await node.follow(PolicyRecord(Mode("arbiter"), node.reports[-1].step))).policy == "arbiter"
+
+
 async def test_step_is_not_confirmed_while_a_replica_record_is_unreported(node: Node) -> None:
     node.follower.find_obstacle = lambda: "unreported"
     assert (await node.follow(PolicyRecord(SAFE_MODE, 2, Mode("arbiter", DISARMED)))).policy == "safe"

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -46,8 +44,12 @@ def plan(cluster: RealCluster, node: str) -> survivor.ContinuationPlan:
 
 
 def rejoin(cluster: RealCluster, *names: str) -> None:
-    """Start the stores, and start each again after it has given up its log, as its supervisor would."""
     cluster.start(names)
+    restart_without_log(cluster, *names)
+
+
+def restart_without_log(cluster: RealCluster, *names: str) -> None:
+    """Start each store again after it has given up its log, as its supervisor would."""
     for name in names:
         cluster.wait_until((cluster.directory / name / "data" / "history.todo").exists, f"{name} gives up its log")
     cluster.kill(*names)
@@ -79,24 +81,24 @@ def test_last_of_three_prevails_over_two_members_that_return_together(cluster: R
     cluster.wait_until(lambda: "alone" in cluster.run("get", "groups").stdout, "the others have the survivor's state")
 
 
-def test_later_of_two_survivors_prevails(cluster: RealCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_operator_chooses_between_two_survivors(cluster: RealCluster) -> None:
     cluster.init_options = ("--policy", "safe")
     cluster.init(["n1", "n2"])
     create_group(cluster, "before")
     cluster.kill("n1", "n2")
-    yesterday = time.time() - 86_400
-    with monkeypatch.context() as earlier:
-        earlier.setattr(survivor, "time", SimpleNamespace(time=lambda: yesterday))
-        survivor.continue_alone(plan(cluster, "n2"))
+    survivor.continue_alone(plan(cluster, "n2"))
     create_group(cluster, "first")
     cluster.kill("n2")
     survivor.continue_alone(plan(cluster, "n1"))
     create_group(cluster, "second")
 
-    rejoin(cluster, "n2")
-    cluster.wait_until_voter("n2")
+    cluster.start(["n2"])
+    cluster.wait_until(lambda: "hasys site yield NODE" in cluster.run("site", "yield").stderr, "the two have met")
+    cluster.wait_until(lambda: cluster.run("site", "yield", "n1", "--yes").exit_code == 0, "n1 yields")
+    restart_without_log(cluster, "n1")
+    cluster.wait_until_voter("n1")
     groups = cluster.run_ok("get", "groups")
-    assert [name in groups for name in ("before", "first", "second")] == [True, False, True]
+    assert [name in groups for name in ("before", "first", "second")] == [True, True, False]
 
 
 def test_single_returning_member_does_not_vote_but_can_continue_in_turn(cluster: RealCluster) -> None:
@@ -122,3 +124,23 @@ def test_single_returning_member_does_not_vote_but_can_continue_in_turn(cluster:
     cluster.run_ok(*cluster.add_args("n3"))
     cluster.start(["n3"])
     cluster.wait_until_voter("n3")
+
+
+def test_member_that_has_just_given_up_its_log_continues_from_it(cluster: RealCluster) -> None:
+    cluster.init_options = ("--policy", "safe")
+    cluster.init(["n1", "n2"])
+    create_group(cluster, "before")
+    cluster.kill("n1", "n2")
+    survivor.continue_alone(plan(cluster, "n2"))
+    cluster.start(["n1"])
+    data = cluster.directory / "n1" / "data"
+    cluster.wait_until((data / "history.todo").exists, "n1 gives up its log")
+    cluster.kill("n1", "n2")
+    cluster.start(["n1"])
+    cluster.wait_until(lambda: not (data / "history.todo").exists(), "n1 has archived its log")
+    cluster.kill("n1")
+    assert not read_local_log(load(cluster.directory / "n1")).groups
+
+    survivor.continue_alone(plan(cluster, "n1"))
+    assert "before" in cluster.run_ok("get", "groups")
+    cluster.wait_until(lambda: not (data / "history.fallback").exists(), "the archived log is no longer offered")

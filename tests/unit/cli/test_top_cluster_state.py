@@ -244,4 +244,4 @@ def test_headlines_of_status_and_top_use_the_singular_for_one_voter(count: int, 
     status = example_view()
     status.cluster.voters = count
     assert expected in format_headline(ClusterSnapshot(status), 1.0)
-    assert expected in render_to_text(Console(width=200), _cluster_summary(status.cluster))
+    assert expected in render_to_text(Console(width=200), _cluster_summary(status))

@@ -13,9 +13,8 @@ from hasys.model.in_sync_set import Begin, Drop, Report, apply_change, apply_cha
 from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.model.two_node_replica_record import does_copy_prevail, take_by_override
 from hasys.store.log.membership import Membership
-from hasys.store.raft.competing_sites import is_superseded
 from hasys.store.survivor import Prospect, Survivor
-from hasys.v1 import raft_pb2, store_pb2
+from hasys.v1 import store_pb2
 from tests.support.store.backups import config
 from tests.support.store.lost_peer import ON_N2, ONLY_ON_N2, STOPPED, build_machine
 
@@ -86,17 +85,6 @@ def test_what_the_lost_node_did_alone_never_prevails(config: NodeConfig) -> None
     forced = take_by_override(ON_N2.copies["db"], "n2", is_automatic=False)
     assert not does_copy_prevail(forced, after.copies["db"], "n2", is_serving=False)
     assert after.copies["db"].number > forced.record.number + 1
-
-
-@pytest.mark.parametrize(
-    ("generation", "own_term", "claimed_term", "yields"),
-    [(0, 0, 50, True), (0, 0, 0, False), (1, 40, 50, True), (1, 60, 50, False), (1, 0, 50, False), (2, 70, 50, False)],
-)
-def test_only_an_earlier_generation_yields_to_a_survivor(
-    generation: int, own_term: int, claimed_term: int, yields: bool
-) -> None:
-    own = Membership((), generation=generation, survivor_term=own_term)
-    assert is_superseded(own, raft_pb2.Hello(number=1, survivor_term=claimed_term)) == yields
 
 
 def test_only_a_voter_makes_a_member_give_up_its_log(config: NodeConfig) -> None:

@@ -1,6 +1,7 @@
 import { Alert, Button } from '@mantine/core'
 import { Link } from 'wouter'
 import { useI18n } from '../i18n/format'
+import { hasCompetingSurvivor } from '../state/recovery'
 import type { Cluster } from '../state/snapshot'
 import { recoveryPath } from '../state/url'
 
@@ -9,6 +10,9 @@ export function QuorumAlert({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const view = cluster.view
   if (!view || (view.quorum && !view.rival)) return null
+  if (hasCompetingSurvivor(cluster)) {
+    return <Alert color="red">{t('quorum.chooseSurvivor', { leader: view.leader, rival: view.rival })}</Alert>
+  }
   return (
     <Alert color="red" title={t(view.rival ? 'quorum.competingSites' : 'quorum.title')}>
       {view.rival ? <p>{t('quorum.choose', { rival: view.rival })}</p> : <QuorumLoss cluster={cluster} />}

@@ -7,6 +7,7 @@ import { Health } from '../components/Health'
 import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
+import { QuorumAlert } from '../components/QuorumAlert'
 import { EndOverrideButton, StartOverrideButton } from '../components/recovery/OverrideButtons'
 import { RecoverButton } from '../components/recovery/RecoverButton'
 import classes from '../components/recovery/Recovery.module.css'
@@ -20,6 +21,7 @@ import { useSnapshot } from '../state/liveStore'
 import {
   getOverrideNodes,
   getSiteAction,
+  hasCompetingSurvivor,
   isResponding,
   mayRequestRecovery,
   needsQuorumToStart,
@@ -58,7 +60,9 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
   const isSiteFirst = needsTakeover || cluster.view?.rival
   return (
     <>
-      {cluster.view?.rival ? (
+      {hasCompetingSurvivor(cluster) ? (
+        <QuorumAlert cluster={cluster} />
+      ) : cluster.view?.rival ? (
         <Alert color="red" title={t('quorum.competingSites')}>
           {t('quorum.choose', { rival: cluster.view.rival })}
         </Alert>

@@ -119,11 +119,17 @@ export function mayBeStandAlone(cluster: Members, view: GroupView): boolean {
 
 export type SiteAction = 'move' | 'takeover' | 'yield'
 
+/** Return whether two servers of one site have each continued alone, so that a site does not identify either. */
+export function hasCompetingSurvivor({ view, nodes }: Members): boolean {
+  return !!view?.quorum && !!view.rival && nodes.get(view.rival)?.site === view.home
+}
+
 /** Return the action that fits a site now, if any. */
 export function getSiteAction(cluster: Members, site: string): SiteAction | undefined {
   const view = cluster.view
   if (!view) return undefined
   const competitor = cluster.nodes.get(view.rival)
+  if (hasCompetingSurvivor(cluster)) return undefined
   if (view.rival) return site === view.home || site === competitor?.site ? 'yield' : undefined
   if (!getRespondingNodes(cluster, site).length) return undefined
   const successor = cluster.nodes.get(view.heir)

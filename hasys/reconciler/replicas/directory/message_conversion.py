@@ -171,9 +171,15 @@ def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) ->
 
     After a mistaken ``hasys site recover``, each site has a primary of its own. Until an administrator has decided
     which site yields, neither primary may replace the replicas of the other. A node at another site is therefore
-    accepted only if this node's own cluster has given it the group.
+    accepted only if this node's own cluster has given it the group. So is a node that was confirmed to be off, which
+    may be another survivor.
     """
-    if local_node not in cache.nodes or cache.nodes[node].spec.site == cache.nodes[local_node].spec.site:
+    if local_node not in cache.nodes:
+        return True
+    if (
+        cache.nodes[node].spec.site == cache.nodes[local_node].spec.site
+        and not cache.nodes[node].status.fence_confirmed
+    ):
         return True
     status = cache.groups[name].status
     return node in (status.assignment.node, status.directories.writer)
