@@ -54,8 +54,8 @@ from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.snapshot_scheduler import SnapshotScheduler
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
+from hasys.store.witness_disk import WitnessDisk
 from hasys.store.witness_jobs import WitnessJobRunner
-from hasys.util import disk_reserve
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import replace_file
@@ -140,6 +140,7 @@ class Store:
 
     def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the long-running tasks, by the name used in logs and errors."""
+        disk = WitnessDisk(self.config, self.machine, has_reserve=self._shared_ports is None)
         can_take_over = self.config.etcd is None and self._shared_ports is None
         return {
             "consensus": self.engine.run,
@@ -152,14 +153,8 @@ class Store:
             **({"site recovery": self._raise_if_takeover_scheduled} if can_take_over else {}),
             "liveness": self._report_readiness_and_liveness,
             **({"jobs": self._jobs.run} if self._jobs else {}),
-            **({"disk reserve": self._maintain_disk_reserve} if self._jobs and not self._shared_ports else {}),
+            **({} if self.config.me.runs_groups else {"disk": disk.run}),
         }
-
-    async def _maintain_disk_reserve(self) -> None:
-        """Do on a witness what the guard does on a node."""
-        while True:
-            await asyncio.sleep(disk_reserve.REPLENISH_SECONDS)
-            await asyncio.to_thread(disk_reserve.replenish, self.config.data_dir, disk_reserve.DATA_RESERVE_BYTES)
 
     async def _report_readiness_and_liveness(self) -> None:
         """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""

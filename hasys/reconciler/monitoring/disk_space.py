@@ -14,8 +14,6 @@ from hasys.model.disk_space import describe_shortage
 from hasys.v1 import monitors_pb2 as mpb
 
 INTERVAL_SECONDS = 3.0
-_RECOVERY_FACTOR = 0.8
-"""A warning ends only if this part of the free space would be enough, which prevents a stream of events."""
 
 
 class DiskSpaceWatcher:
@@ -43,9 +41,9 @@ class DiskSpaceWatcher:
             free_inodes=disk.f_favail,
             total_inodes=disk.f_files,
         )
-        factor = _RECOVERY_FACTOR if self._is_low else 1
-        free_bytes, free_inodes = int(factor * space.free_bytes), int(factor * space.free_inodes)
-        warning = describe_shortage(space.path, free_bytes, space.total_bytes, free_inodes, space.total_inodes)
+        warning = describe_shortage(
+            space.path, space.free_bytes, space.total_bytes, space.free_inodes, space.total_inodes, was_low=self._is_low
+        )
         was_low, self._is_low = self._is_low, bool(warning)
         if warning and not was_low:
             self._record_event("DiskSpaceLow", warning)

@@ -236,7 +236,8 @@ class StatusBuilder:
             message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
         metrics = self.metrics.get(name)
         if metrics is not None and not condition.is_lost:
-            result.figures.CopyFrom(metrics)
+            if info.runs_groups:  # A witness reports only its disk.
+                result.figures.CopyFrom(metrics)
             disk = metrics.state_disk
             message = message or describe_shortage(
                 disk.path, disk.free_bytes, disk.total_bytes, disk.free_inodes, disk.total_inodes

@@ -1,0 +1,66 @@
+"""Test the reports of a witness whose disk runs low."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from hasys.model.cluster_level import STEP_ASIDE
+from hasys.model.errors import Unavailable
+from hasys.store import witness_disk
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+pytestmark = pytest.mark.anyio
+
+
+class Cluster:
+    """The leader and the witness's state machine."""
+
+    def __init__(self):
+        self.cluster_level, self.events, self.reported, self.has_leader = STEP_ASIDE, [], [], True
+        self.restart_witness()
+
+    def restart_witness(self):
+        self.disk = witness_disk.WitnessDisk(SimpleNamespace(name="w"), self, has_reserve=False)
+
+    def list(self, kind):
+        return [pb.Object(event=event) for event in self.events]
+
+    async def report(self, node, events, figures):
+        if not self.has_leader:
+            raise Unavailable("no leader")
+        self.events += events
+        self.reported.append(figures.state_disk.free_bytes)
+
+    async def reasons_after(self, *free_percentages):
+        for free in free_percentages:
+            await self.disk.update(mpb.DiskSpace(path="/data", free_bytes=free, total_bytes=100))
+        return [event.reason for event in self.events]
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    cluster = Cluster()
+    monkeypatch.setattr(witness_disk, "from_node_config", lambda config: cluster)
+    monkeypatch.setattr(witness_disk, "Client", nullcontext)
+    return cluster
+
+
+async def test_one_warning_lasts_across_a_restart_until_there_is_enough_space(cluster):
+    assert await cluster.reasons_after(50, 9, 11) == ["DiskSpaceLow"]
+    cluster.restart_witness()
+    assert await cluster.reasons_after(8, 60, 70) == ["DiskSpaceLow", "ProblemResolved"]
+    assert cluster.reported == [9, 11, 8, 60]
+
+
+async def test_warning_waits_for_a_leader_that_understands_it(cluster):
+    cluster.cluster_level -= 1
+    assert await cluster.reasons_after(5) == []
+    cluster.cluster_level, cluster.has_leader = STEP_ASIDE, False
+    with pytest.raises(Unavailable):
+        await cluster.reasons_after(5)
+    cluster.has_leader = True
+    assert await cluster.reasons_after(5) == ["DiskSpaceLow"]
