@@ -45,7 +45,10 @@ class GatewayRights:
         self.unreplicated: Set[str] = frozenset()
         """The groups that are known to have no replicated data."""
         self.interrupted: set[str] = set()
-        """The groups whose yield was withdrawn. They start again once this node is their sole owner."""
+        """The groups whose yield was withdrawn or whose right expired. They start again on their sole owner."""
+        self._last_held: Mapping[str, HeldGroup] = {}
+        self._expired: dict[str, float] = {}
+        """The groups that stopped because their right expired, each with the last time at which it had no record."""
         self.yields = Yields(holder)
         self._last_yield_seqs: dict[str, int] = {}
         """The sequence number of the last heartbeat that yielded each group, until a later one has been answered."""
@@ -230,6 +233,7 @@ class GatewayRights:
             self._granted_since_heartbeat |= holder.granted_groups  # For example after 'hasys fence-confirm'.
             self.lease.is_peer_excluded |= holder.is_peer_off  # After a boot, the echoes alone never exclude it.
         self._update_records(now)
+        effects += self._restart_expired_groups(now)
         self._is_urgent |= self._group_states() != self._sent_states
         extensions = {
             group: until
@@ -237,7 +241,28 @@ class GatewayRights:
             if holder.is_extended_by(held.right, RenewalSource.LOCK)
             and (until := self.valid_until(group)) > held.until > now + holder.fence_budget
         }
-        return effects + holder.extend(extensions)
+        effects += holder.extend(extensions)
+        self._last_held = holder.held_groups()
+        return effects
+
+    def _restart_expired_groups(self, now: float) -> list[Effect]:
+        """Start groups anew if the peer is back without a leader, which alone could thaw them or grant a new epoch."""
+        holder, effects = self.holder, list[Effect]()
+        idle = holder.tokens().keys() - holder.held_groups().keys() - self.yields.begun()
+        for group in idle & self._last_held.keys():
+            held = self._last_held[group]
+            has_stopped = group in holder.frozen or held.epoch <= holder.epochs.highest_stale_epoch(group)
+            if has_stopped and held.until - holder.fence_budget <= now and not is_instance(group):
+                self._expired[group] = now
+        self._expired = {g: at if self.is_sole_owner(g) else now for g, at in self._expired.items() if g in idle}
+        for group, since in list(self._expired.items()):
+            can_thaw = group in holder.frozen and holder.frozen[group].lock_mark is not None
+            if not can_thaw and now - max(since, holder.answered_at) >= holder.isolation_timeout:
+                del self._expired[group]
+                self.interrupted.add(group)
+                reason = msg("gateway.no_leader_for_thaw", "without a leader, the group can only start anew")
+                effects += holder.revoke_group(group, reason)
+        return effects
 
     def _update_records(self, now: float) -> None:
         holder, desired = self.holder, self.records.desired

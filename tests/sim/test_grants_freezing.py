@@ -161,6 +161,39 @@ def test_gateway_survivor_continues_after_a_stun(gateway):
     assert outcome(gateway) == ("n2", 1)
 
 
+@pytest.mark.parametrize("freezes", [True, False])
+def test_gateway_pair_without_a_leader_restarts_the_group_after_a_switch_reboot(gateway, freezes):
+    gateway.world.freezes_groups = freezes
+    for node in gateway.nodes:
+        gateway.set_cable(node)
+    run_for(gateway, 3.0)
+    for node in gateway.nodes:
+        gateway.repair_cable(node)
+    gateway.separate_stores()
+    assert gateway.wait_until_active("n1") < 4.0
+    gateway.assert_writes_are_acknowledged()
+    gateway.repair_everything()
+    gateway.wait_until_armed()
+    assert outcome(gateway) == ("n1", 0)
+
+
+@pytest.mark.parametrize(("is_forced", "peer_boots"), [(False, False), (False, True), (True, True)])
+def test_group_that_the_peer_has_run_is_not_restarted_without_a_leader(gateway, is_forced, peer_boots):
+    gateway.set_cable("n1")
+    if is_forced:
+        run_for(gateway, 2.5)
+        gateway.force("n2")
+    gateway.wait_until_active("n2")
+    run_for(gateway, 1.0)
+    gateway.set_power("n2", on=False)
+    if peer_boots:
+        gateway.set_power("n2", on=True)
+    gateway.repair_cable("n1")
+    gateway.separate_stores()
+    run_for(gateway, 8.0)
+    assert "web" in gateway.processes["n1"].holder.frozen
+
+
 def takeover_that_ends_with_a_reboot(pair):
     """The leader never learns of the takeover, and grants n1 its old epoch again."""
     pair.counters.clear()
