@@ -86,6 +86,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     may_have_token = builder.view.uses_tokens and not builder.view.is_excluded(group.assignment.node)
     if lost_record is not None and may_have_token and not lost_record.fence_confirmed:
         phase_override = previous_holder_wait.block_until_fence_confirmed(builder, name, cause)
+    elif situation in FAULT_SITUATIONS and previous_holder_wait.is_token_stuck(builder, before.node):
+        phase_override = previous_holder_wait.keep_on_failed_disk(builder, name, situation)
     else:
         phase_override = role_table_outcomes.apply_outcome(builder, name, situation, outcome, cause)
     if name in builder.groups:

@@ -11,6 +11,7 @@ from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
+from hasys.placement.role_table import GroupSituation
 
 RELEASE_GRACE_SECONDS = 2.0
 """The time that a node may take to release a group before the status reports what blocks it."""
@@ -119,6 +120,32 @@ def block_until_fence_confirmed(builder: DecisionBuilder, name: str, cause: str)
     )
 
 
+def is_token_stuck(builder: DecisionBuilder, node: str) -> bool:
+    """Return whether a reachable node cannot delete its tokens, with which it would start its groups after a reboot."""
+    if not builder.view.may_serve_unseen(node) or node not in builder.nodes:
+        return False
+    return builder.nodes[node].seen.disk_failed and not builder.get_node_condition(node).is_lost
+
+
+def keep_on_failed_disk(builder: DecisionBuilder, name: str, situation: GroupSituation) -> PhaseOverride:
+    """Report a group whose token is stuck. A move would stop what still works, and could not finish."""
+    group = builder.groups[name]
+    is_serving = situation is GroupSituation.NO_DISK and phase_of(group, moved=False)[0] in (
+        Phase.RUNNING,
+        Phase.DEGRADED,
+    )
+    return Phase.DEGRADED if is_serving else Phase.BLOCKED, _describe_stuck_token(group.assignment.node)
+
+
+def _describe_stuck_token(node: str) -> str:
+    return msg(
+        "placement.token_on_failed_disk",
+        "the disk of {node} is not writable, so in the last-node mode it cannot hand the group over; repair the disk, "
+        "or power {node} off and run 'hasys recover'",
+        node=node,
+    )
+
+
 def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Block the group while a revoked holder may still use its disks or run its programs.
 
@@ -167,6 +194,8 @@ def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOv
                     )
                 )
             continue
+        if is_token_stuck(builder, node.name):
+            return Phase.BLOCKED, _describe_stuck_token(node.name)
         if name in node.seen.in_use and builder.check_deadline_or_schedule(_release_deadline(builder, group)):
             detail = concat(": ", node.seen.message) if node.seen.message else ""
             return Phase.BLOCKED, (

@@ -9,6 +9,7 @@ import pytest
 from hasys.model.cluster_view import ClusterView, Fencing, Group, Operation, OperationType
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet
+from hasys.model.placement_records import Phase
 from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP
 from hasys.placement.decision import FenceRequest
 from hasys.placement.group_redundancy_check import explain_not_redundant
@@ -46,6 +47,13 @@ def test_replica_that_the_store_lists_as_in_sync_needs_accepted_loss(group: Grou
     assert forced.groups["shop"].assignment.node == "n2"
     assert not any(record.can_serve("n1") for record in forced.groups["shop"].copies.values())
     assert "CommitsGivenUp" in [event.reason for event in forced.events]
+
+
+@pytest.mark.parametrize(("released", "phase"), [({}, Phase.DEGRADED), ({"shop": 99}, Phase.BLOCKED)])
+def test_group_stays_on_a_node_whose_disk_cannot_delete_the_token(released: dict[str, int], phase: Phase) -> None:
+    group = decide(view_of(PLAIN, lost="", disk_failed=True, released=released), NOW).groups["shop"]
+    assert (group.assignment, group.phase) == (PLAIN.assignment, phase)
+    assert has_message(group.reason, "placement.token_on_failed_disk", node="n1")
 
 
 def test_forced_records_outrun_what_the_lost_node_did_alone() -> None:
