@@ -68,8 +68,9 @@ def check_objects(objects: Iterable[pb.Object], machine: ClusterStateMachine, re
 
 
 def _find_unsuitable(objects: Sequence[pb.Object], machine: ClusterStateMachine) -> Iterator[Fault]:
-    # If a node boots in isolation after it has been replaced, it would corrupt storage that both nodes share.
-    shared = (Fault(ref, "kind", "") for ref in map(ref_of, objects) if ref.kind in ("SharedDisk", "OcfResource"))
+    # If a node boots in isolation after it has been replaced, it would change storage that has no quarantine.
+    kinds = ("SharedDisk", "ReplicatedVolume", "OcfResource")
+    shared = (Fault(ref, "kind", "") for ref in map(ref_of, objects) if ref.kind in kinds)
     faults = (*shared, *check_two_node_replication(objects, machine, SAFE), *check_replica_commands(objects))
     yield from {fault.ref: fault for fault in faults}.values()
 

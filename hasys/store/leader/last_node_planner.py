@@ -8,8 +8,8 @@ from hasys.api.schema.kinds import wrap
 from hasys.config import Member
 from hasys.lease import last_node as steps
 from hasys.lease.grantor import Grantor
-from hasys.lease.policy_change import TOKENS_MODE, PolicyRecord
-from hasys.model.coded_messages import msg
+from hasys.lease.policy_change import PolicyRecord
+from hasys.model.coded_messages import join_texts, msg
 from hasys.store import cluster_policy, last_node
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.leader.decision_writer import cluster_event
@@ -19,7 +19,7 @@ from hasys.v1 import store_pb2
 RETURN_SECONDS = 2.0
 """How long the absent voter must answer before the mode ends, so that one that fails at each start does not end it."""
 CONFIRMATION_SECONDS = 30.0
-"""How long a node may withhold its confirmation before the others get their tokens back."""
+"""How long a node may withhold its confirmation before the cluster returns to where it came from."""
 
 
 class LastNodePlanner:
@@ -88,13 +88,16 @@ class LastNodePlanner:
             obstacle = msg("policy_change.waiting_for_node", "waiting for hasys on {node}", node=min(awaited))
         if not obstacle:
             return [cluster_policy.write_record(self._machine, first)]
+        self._warn(first.absent, obstacle)
+        return []
+
+    def _warn(self, absent: str, obstacle: str) -> None:
         self.warning = msg(
             "last_node.unavailable",
             "{node} is absent, and one more failure stops all groups; the last-node mode cannot begin: {reason}",
-            node=first.absent,
+            node=absent,
             reason=obstacle,
         )
-        return []
 
     def _plan_step(
         self, record: PolicyRecord, members: Sequence[Member], lost: Set[str], now: float
@@ -107,11 +110,13 @@ class LastNodePlanner:
             and any(member.name == record.absent for member in members)
             and not self._find_obstacle(record.absent, members, lost)
         )
-        awaited = record.pair - record.confirmed if record.previous and TOKENS_MODE in record.modes else ()
+        awaited = record.pair - record.confirmed if record.previous and record.mode.may_have_tokens else ()
         self._awaited_since = {node: self._awaited_since.get(node, now) for node in awaited}
         stuck = {node for node, since in self._awaited_since.items() if now > since + CONFIRMATION_SECONDS}
         result = steps.next_record(record, lost | stuck, is_wanted=is_wanted)
         if result == record:
+            if is_wanted and not record.mode.may_have_tokens:
+                self._warn(record.absent, join_texts("; ", cluster_policy.describe_awaited_nodes(record, record.pair)))
             return []
         mutations = [cluster_policy.write_record(self._machine, result)]
         if result.target is None:

@@ -161,6 +161,22 @@ def test_node_that_cannot_confirm_does_not_keep_the_cluster_between_the_modes() 
     assert not leader.run(10).absent
 
 
+def test_node_that_cannot_confirm_the_entry_sends_the_cluster_back() -> None:
+    leader = Leader()
+    record = leader.run(3 * LONG, "w", confirms=False)
+    assert (record.mode, record.step) == (MAJORITY_MODE, 2)
+    assert has_message(leader.planner.warning, "policy_change.waiting_for_node")
+    assert leader.run(10, "w").mode == TOKENS_MODE
+
+
+@pytest.mark.parametrize("kind", ["shared_disk", "replicated_volume"])
+def test_disk_without_a_quarantine_is_refused_in_the_mode(kind: str) -> None:
+    leader = Leader()
+    disk = pb.Object(**{kind: {"metadata": {"name": "disk", "group": "web"}}})
+    (fault,) = last_node.check_objects([disk], leader.log.machine, leader.run(LONG, "w"))
+    assert has_message(fault.message, "validation.needs_majority_mode")
+
+
 def test_survivor_that_votes_alone_has_tokens_until_another_node_is_back() -> None:
     leader = Leader()
     leader.joining = {"n2", "w"}
