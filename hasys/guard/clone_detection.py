@@ -18,10 +18,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple, Protocol
 
+from hasys.config.policy_mode import TOKENS
 from hasys.guard.fence_plan_entries import Address, AddressEntry, RelayEntry
 from hasys.guard.state import GuardState
 from hasys.lease.holder import LeaseHolder
 from hasys.model.coded_messages import msg
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 
 PROBE_INTERVAL_SECONDS = 0.25
 """The interval between two probes."""
@@ -56,6 +58,8 @@ class CloneDetector:
         self._state, self._holder, self._prober, self._peers = state, holder, prober, peers
         self._last_seen: dict[AddressClaim, float] = {}
         self._probing = False
+        self._cut_off_at: dict[str, float] = {}
+        """When the probes for each waiting group last reached nobody."""
         self._planned: set[str] = set()
         """The groups whose addresses were known at the last probe.
 
@@ -73,7 +77,7 @@ class CloneDetector:
             self._holder.on_grant_ignored(now)
         return not self._may_be_clone
 
-    def check(self, now: float) -> None:
+    def check(self, now: float, faults: Collection[InterfaceFault] = ()) -> None:
         """Probe once, and withhold the groups that another machine may be running."""
         waiting = {group: self._exclusive_addresses(group) for group in self._holder.idle_groups_with_token()}
         answers_are_due = self._own_address_probed
@@ -82,7 +86,8 @@ class CloneDetector:
         else:
             self._last_seen.clear()
         self._probing = bool(waiting)
-        self._holder.unprobed = frozenset(waiting.keys() - self._planned)
+        network_problem = self._track_cut_off_groups(waiting, faults, now)
+        self._holder.unprobed = frozenset((waiting.keys() - self._planned) | self._cut_off_at.keys())
         self._planned = waiting.keys() & self._state.persistent.plans.keys()
         unique = answers_are_due and not any(claim.address in self._peers for claim in self._recent_address_claims())
         if unique or not waiting or self._holder.held_groups():
@@ -96,7 +101,32 @@ class CloneDetector:
             if claim.address in self._peers or (not leased and any(claim.address == a.address for a in addresses))
         }
         self._holder.contested = frozenset(contested)
-        self._state.problems["duplicate"] = _describe_address_conflict(contested)
+        self._state.problems["duplicate"] = _describe_address_conflict(contested) or ("" if leased else network_problem)
+
+    def _track_cut_off_groups(
+        self, waiting: Mapping[str, list[Address]], faults: Collection[InterfaceFault], now: float
+    ) -> str:
+        """Withhold the groups of a last node that has booted without a network, and return a message about that.
+
+        An operator may have moved them. Neither the new holder nor a leader can object until the network works.
+        """
+        dead = {fault.interface: fault.text for fault in faults if fault.fault is FaultLevel.LINK or fault.gateway}
+        stopped = waiting.keys() - self._state.persistent.held if self._holder.stage == TOKENS else set()
+        cut_off = sorted(g for g in stopped if waiting[g] and all(address.interface in dead for address in waiting[g]))
+        self._cut_off_at = {
+            group: at
+            for group, at in (self._cut_off_at | dict.fromkeys(cut_off, now)).items()
+            if group in stopped and now - at < self._holder.isolation_timeout
+        }
+        if not cut_off:
+            return ""
+        return msg(
+            "guard.awaits_network",
+            "{group} is not started because another node may run it unseen: {reason}; repair the network, or run "
+            "'hasys recover'",
+            group=cut_off[0],
+            reason=dead[waiting[cut_off[0]][0].interface],
+        )
 
     def _exclusive_addresses(self, group: str) -> list[Address]:
         stored = self._state.persistent.plans.get(group)

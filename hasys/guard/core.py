@@ -495,7 +495,7 @@ class Guard:
     def _check_for_clones(self, detector: CloneDetector) -> None:
         if detector is not self._clone_detector:
             return
-        detector.check(self.now())
+        detector.check(self.now(), self.networks or ())
         self.deps.loop.call_at(
             self.now() + clone_detection.PROBE_INTERVAL_SECONDS, lambda: self._check_for_clones(detector)
         )

@@ -7,13 +7,16 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.config.policy_mode import TOKENS
 from hasys.guard.clone_detection import AddressClaim
 from hasys.guard.fence_plan_entries import Address
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import IP, PLAN, DeferredWriter, TokenHarness
+from tests.support.messages import has_message
 
 OWN, PEER, OTHER_MAC = "10.77.0.1", "10.77.0.2", "02:00:00:00:00:09"
 WAIT_SECONDS = (ISOLATION_TTLS + 1) * TIMING.ttl
@@ -62,6 +65,41 @@ def test_group_waits_until_duplicate_machine_is_gone(address: str, policy: str) 
     assert f"{OTHER_MAC} answers for {address}" in node.guard.health().message
     node.prober.answered = ()
     node.advance_isolated(WAIT_SECONDS)
+    assert node.is_serving
+    assert node.guard.health().armed
+
+
+NO_CARRIER = InterfaceFault("eth0", FaultLevel.LINK, "no carrier")
+NO_GATEWAY = InterfaceFault("eth0", FaultLevel.SILENT, "no response", ("n2",), gateway=True)
+
+
+def boot_last_node(fault: InterfaceFault) -> BootedNode:
+    node = BootedNode()
+    node.holder.stage = TOKENS
+    node.guard.set_network_faults((fault,))
+    node.advance_isolated(2 * WAIT_SECONDS)
+    return node
+
+
+@pytest.mark.parametrize("fault", [NO_CARRIER, NO_GATEWAY])
+def test_last_node_listens_on_a_working_network_before_it_starts(fault: InterfaceFault) -> None:
+    node = boot_last_node(fault)
+    assert has_message(node.guard.health().message, "guard.awaits_network")
+    node.guard.set_network_faults(())
+    node.advance_isolated(WAIT_SECONDS / 2)
+    assert not node.is_serving
+    node.advance_isolated(WAIT_SECONDS / 2)
+    assert node.is_serving
+
+
+@pytest.mark.parametrize("fault", [replace(NO_GATEWAY, gateway=False), replace(NO_CARRIER, interface="eth1")])
+def test_last_node_starts_if_its_dead_peers_explain_the_fault(fault: InterfaceFault) -> None:
+    assert boot_last_node(fault).is_serving
+
+
+def test_leader_starts_the_group_of_a_last_node_without_a_gateway() -> None:
+    node = boot_last_node(NO_GATEWAY)
+    node.advance(2.0, web=(PLAN.epoch, PLAN.version))
     assert node.is_serving
     assert node.guard.health().armed
 
