@@ -138,6 +138,7 @@ class GuardClient:
         self._pending: dict[int, asyncio.Future[dict[str, Any] | None]] = {}
         """The future reply to each request, by request ID. A result of None means that the connection ended."""
         self._next_id = 1
+        self.ping_count = 0
         self._close_reason: str | None = None
         self._send_events, self.events = anyio.create_memory_object_stream[GuardEvent](MAX_EVENTS)
 
@@ -250,6 +251,7 @@ class GuardClient:
                 line = await self._reader.readuntil(b"\n")
                 raw = json_fields.parse_object(line, protocol.MAX_REPLY_BYTES)
                 if raw.get("event") == "ping":  # answering here proves that this event loop is running
+                    self.ping_count += 1
                     await self._send(0, protocol.PingReply())
                 else:
                     self._dispatch(raw)

@@ -8,6 +8,7 @@ planned shutdown of the node.
 from __future__ import annotations
 
 import logging
+import os
 import signal
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -44,6 +45,7 @@ from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.groups.role_follower import RoleFollower
 from hasys.reconciler.groups.supervision import SupervisionTracker
+from hasys.reconciler.guard.hang_watch import kill_hung_guard
 from hasys.reconciler.guard.service_reporter import ServiceReporter
 from hasys.reconciler.host import boot_hook
 from hasys.reconciler.host.adoption_steps import AdoptionSteps
@@ -72,6 +74,7 @@ from hasys.resources.virtual_ip.busy_connections import read_activity
 from hasys.util import group_state_files
 from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
 from hasys.util.package_holds import PackageHolds
+from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -96,6 +99,8 @@ async def _main(config: NodeConfig) -> None:
     async with Client(from_node_config(config), lasting=True) as client, anyio.create_task_group() as tasks:
         agent = Agent(config, StoreClient(client, config.name), base_cgroup, tasks)
         tasks.start_soon(_stop_on_signal, tasks, stop_requested, agent.roles)
+        if "WATCHDOG_PID" in os.environ:  # systemd replaces the hung processes of this node.
+            tasks.start_soon(kill_hung_guard, RoleLock(config.run_dir, "guard"), agent.guard.count_pings)
         tasks.start_soon(Notifier.from_environment().run_watchdog_pings, anyio.sleep)  # The common start can be slow.
         await agent.run_boot_hook()
         await agent.start_all()

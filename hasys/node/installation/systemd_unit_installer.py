@@ -298,12 +298,12 @@ exited with an error, which is likely to recur.
 def _watchdog_seconds(config: NodeConfig, role: str) -> float:
     """Return the time without a keep-alive after which systemd kills and restarts a hung process.
 
-    The agent must be back before the guard's grace period for it expires. If the guard hangs, the kernel has blocked
-    the addresses long before this timeout, and the new guard fences whatever is left. A store may be waiting for a slow
-    disk.
+    The agent must be back before the guard's grace period for it expires. The guard must outlast a pause of the
+    machine, because a new one fences the groups; the agent kills a hung guard much sooner. A store may be waiting for a
+    slow disk.
     """
     agent_timeout = config.initial_cluster_timing().agent_grace / 2
-    return {"agent": agent_timeout, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
+    return {"agent": agent_timeout, "guard": 60.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
 
 
 def render_command_files_unit(config: NodeConfig, command_files: CommandFileWatchConfig) -> str:

@@ -71,6 +71,8 @@ class GuardConnection:
         self._network_faults: tuple[InterfaceFault, ...] | None = None
         self._wake = wake
         self._client: GuardClient | None = None
+        self._opened: GuardClient | None = None
+        """The open connection, also before the guard has answered the handshake."""
         self._permitted: dict[str, int] = {}
         self._plans: dict[str, Plan] = {}
         self._released: dict[str, int] = {}
@@ -83,13 +85,17 @@ class GuardConnection:
     def is_connected(self) -> bool:
         return self._client is not None
 
+    def count_pings(self) -> int | None:
+        """Return the number of pings that the guard has sent on the open connection, or None without one."""
+        return None if self._opened is None else self._opened.ping_count
+
     async def run(self) -> None:
         """Maintain the connection until cancelled."""
         last_error = ""
         while True:
             try:
                 async with self._connect() as client:
-                    sent_faults = self._network_faults
+                    self._opened, sent_faults = client, self._network_faults
                     self._on_connect(client, await client.hello(*self._hello_args, sent_faults))
                     last_error = ""
                     if self._network_faults != sent_faults:  # The faults changed during the handshake.
@@ -102,7 +108,7 @@ class GuardConnection:
                     log.warning("%s", e)
                 last_error = str(e)
             finally:
-                self._client = None
+                self._client = self._opened = None
                 self._permitted.clear()
             self._wake(None)
             await anyio.sleep(RECONNECT_SECONDS)

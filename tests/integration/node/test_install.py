@@ -94,7 +94,7 @@ def test_each_process_uses_readiness_notification_and_watchdog(cluster_dir: Path
         unit = units[f"hasys-demo-n1-{role}.service"].splitlines()
         assert {"Type=notify", "Restart=always", "WatchdogSignal=SIGKILL"} <= set(unit)
         watchdog_timeouts[role] = next(line for line in unit if line.startswith("WatchdogSec="))
-    assert watchdog_timeouts == {"store": "WatchdogSec=30s", "guard": "WatchdogSec=10s", "agent": "WatchdogSec=5s"}
+    assert watchdog_timeouts == {"store": "WatchdogSec=30s", "guard": "WatchdogSec=60s", "agent": "WatchdogSec=5s"}
 
 
 def test_guard_restarts_immediately_after_kill_and_with_delay_after_failure(cluster_dir: Path) -> None:
