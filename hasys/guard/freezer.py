@@ -6,6 +6,8 @@ frozen programs for dead. The next agent leaves the group alone until it is thaw
 
 from __future__ import annotations
 
+import errno
+import os
 import time
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
@@ -20,6 +22,9 @@ from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.holder_actions import Effect
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+
+LOCK_SEARCH_SECONDS = 10.0
+"""The time after which an unfinished search for locks on other servers counts as having found one."""
 
 
 class Freezer:
@@ -58,8 +63,34 @@ class Freezer:
         except OSError as e:
             return self.revoke(groups, _describe_error(e))
         self._block(groups)
+        for group in groups:
+            self._limit_if_locking(group)
         self._deps.log(f"freezing {', '.join(groups)}: {reason}")
         return []
+
+    def _limit_if_locking(self, group: str) -> None:
+        """Shorten the freeze if the kernel may keep a lock alive on another server, which the next node would need."""
+        holder, now = self._deps.holder, self._deps.clock()
+        if group not in holder.frozen:
+            return
+        frozen, ttl, entries = holder.frozen[group], holder.granted_ttl, self._state.persistent.plans[group].entries
+        fence_at = now + FreezeScope.STALLS.limit(ttl, has_stalled=holder.history.has_stalled(now, ttl))
+
+        def on_result(lock: str) -> None:
+            timer.cancel()
+            if lock and fence_at < frozen.fence_at:
+                frozen.fence_at = fence_at
+                frozen.reason = msg(
+                    "guard_freeze.remote_lock",
+                    "{reason}; its programs may hold a lock on another server ({output})",
+                    reason=frozen.reason,
+                    output=lock,
+                )
+
+        timer = self._deps.loop.call_at(now + LOCK_SEARCH_SECONDS, lambda: on_result(os.strerror(errno.ETIME)))
+        directories = {entry.resource for entry in entries if isinstance(entry, FuseEntry)}  # They only replicate.
+        cgroups = [e.path for e in entries if isinstance(e, CgroupEntry) and e.resource not in directories]
+        self._deps.find_remote_lock(cgroups, on_result)
 
     def thaw(self, group: str) -> list[Effect]:
         """Let the processes of a group continue."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -106,6 +106,8 @@ class GuardDependencies:
     """Saves the end of the lease for the next guard of this boot."""
     node_problem: Callable[[], str] = lambda: ""
     """Returns any problem of this node that does not affect the guard. Keep-alives report it."""
+    find_remote_lock: Callable[[Collection[str], Callable[[str], None]], None] = lambda cgroups, on_done: on_done("")
+    """Runs :func:`hasys.guard.remote_locks.find_remote_lock` for the processes of cgroups without blocking."""
     disk_probe: DiskProbe | None = None
     read_service_report: Callable[[], ServiceReport] = ServiceReport
     kill_store: Callable[[], None] = lambda: None

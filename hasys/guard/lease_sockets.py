@@ -82,6 +82,9 @@ class LeaseSockets:
             pass
         return False
 
+    def store_addresses(self) -> list[str]:
+        return [address for store in self._stores.values() for address in store.addresses]
+
     def paths(self) -> list[tuple[str, int]]:
         """Return the name and network index of each store on another machine that a bound address can reach."""
         return [

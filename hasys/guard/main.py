@@ -13,7 +13,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -44,6 +44,7 @@ from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import INET, NftElements
 from hasys.guard.policy_source import NodePolicySource, nonce
+from hasys.guard.remote_locks import find_remote_lock
 from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.socket_server import SocketServer
@@ -63,6 +64,8 @@ from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import ensure_private_directory
 from hasys.util.role_lock import RoleLock
 
+MAX_NOTIFY_INTERVAL_SECONDS = 3.0
+"""Keeps nearly all of the supervisor's timeout available for a pause of the machine."""
 GC_INTERVAL_SECONDS = 60.0
 """The interval between garbage collections, which are otherwise disabled.
 
@@ -191,6 +194,7 @@ class GuardProcess:
             disk_probe=disk_probe.create(config.data_dir, config.run_dir, self.loop),
             read_service_report=lambda: ServiceReport.read(config.run_dir),
             kill_store=self._kill_store,
+            find_remote_lock=worker_thread.WorkerThread("locks", self.loop, self._find_remote_lock, repr).submit,
             reset_machine=emergency_reset.reset_machine
             if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
@@ -204,6 +208,11 @@ class GuardProcess:
         )
         source.provide(deps, config)
         return deps
+
+    def _find_remote_lock(self, cgroups: Collection[str]) -> str:
+        """Ignore connections to members, because a node that reaches one soon learns of a failover."""
+        members = [*self.sockets.store_addresses(), *(a for member in self.config.members for a in member.addresses)]
+        return find_remote_lock((pid for path in cgroups for pid in cgroup.processes(path)), members)
 
     def _kill_store(self) -> None:
         with suppress(OSError):
@@ -299,7 +308,8 @@ class GuardProcess:
         """
         notifier.send(message, watchdog=self.guard.deps.watchdog.descriptor)
         if notifier.period:
-            self.loop.call_at(self.clock() + notifier.period, lambda: self._notify_alive(notifier, ALIVE))
+            period = min(notifier.period, MAX_NOTIFY_INTERVAL_SECONDS)
+            self.loop.call_at(self.clock() + period, lambda: self._notify_alive(notifier, ALIVE))
 
     def _collect_garbage(self) -> None:
         gc.collect()

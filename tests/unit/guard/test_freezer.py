@@ -125,6 +125,30 @@ def test_group_without_replicated_data_is_frozen_only_briefly_after_a_stall(stal
     assert state_of(harness) == "fenced"
 
 
+@pytest.mark.parametrize(
+    ("server", "stall", "expected"),
+    [("", 0, ["frozen", "frozen"]), ("192.0.2.9", 0, ["fenced", "fenced"]), ("192.0.2.9", 2, ["frozen", "fenced"])],
+)
+def test_lock_on_another_server_allows_only_the_brief_freeze_after_a_stall(server, stall, expected) -> None:
+    harness, states = serving(), []
+    harness.guard.deps.find_remote_lock = lambda cgroups, on_done: on_done(server)
+    harness.loop.time += stall
+    for seconds in (2, 11):
+        pass_time(harness, seconds)
+        states.append(state_of(harness))
+    assert states == expected
+
+
+def test_lock_that_is_found_after_the_thaw_stops_nothing() -> None:
+    harness, searches = serving(), []
+    harness.guard.deps.find_remote_lock = lambda cgroups, on_done: searches.append(on_done)
+    pass_time(harness)
+    harness.grant(LONG, web=(1, 7))
+    searches[0]("192.0.2.9")
+    pass_time(harness)
+    assert state_of(harness) == "frozen"
+
+
 def test_stall_during_a_renewal_freezes() -> None:
     harness = serving()
     renewal = Extend({"web": harness.loop.time + TIMING.ttl})

@@ -1,0 +1,82 @@
+"""Find what processes may have locked on other servers, from /proc and without contacting those servers."""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+from typing import NamedTuple
+
+from hasys.model import mount_table
+
+NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.ceph-fuse", "fuse.glusterfs", "lustre")
+_ESTABLISHED, _LISTEN = "01", "0A"
+_GONE = (FileNotFoundError, ProcessLookupError)
+
+
+class _Socket(NamedTuple):
+    """A row of a socket table. The addresses and ports are in the kernel's notation."""
+
+    address: str
+    port: str
+    peer: str
+    state: str
+    link: str
+
+
+def find_remote_lock(pids: Iterable[int], ignored: Collection[str], proc: Path = Path("/proc")) -> str:
+    """Return a locked file on a network file system or the server of an outgoing TCP connection, or "".
+
+    A connection to one of the ``ignored`` addresses does not count. This can take seconds, and may raise ``OSError``.
+    """
+    links, tables = set[str](), dict[Path, list[_Socket]]()
+    for process in (proc / str(pid) for pid in pids):
+        with suppress(*_GONE):
+            files = dict(_list_open_files(process))
+            links.update(files.values())
+            if (namespace := (process / "ns/net").readlink()) not in tables:
+                tables[namespace] = list(_list_sockets(process))
+            for path in _list_locked_network_files(process, files):
+                return path
+    local = {row.address for table in tables.values() for row in table}
+    known = {*map(_parse_address, local), *map(ip_address, ignored)}
+    for table in tables.values():
+        served_ports = {row.port for row in table if row.state == _LISTEN}
+        for row in table:
+            is_outgoing = row.state == _ESTABLISHED and row.port not in served_ports and row.link in links
+            if is_outgoing and (peer := _parse_address(row.peer)) not in known and not peer.is_loopback:
+                return str(peer)
+    return ""
+
+
+def _list_open_files(process: Path) -> Iterator[tuple[str, str]]:
+    for descriptor in (process / "fd").iterdir():
+        with suppress(*_GONE):
+            yield descriptor.name, str(descriptor.readlink())
+
+
+def _list_locked_network_files(process: Path, files: dict[str, str]) -> Iterator[str]:
+    mounts = mount_table.parse_mountinfo(os.fsdecode((process / "mountinfo").read_bytes()))
+    remote = {f"\nmnt_id:\t{mount.id}\n" for mount in mounts if mount.type in NETWORK_FILE_SYSTEMS}
+    for descriptor, path in files.items() if remote else ():
+        info = (process / "fdinfo" / descriptor).read_text()
+        if "\nlock:" in info and any(line in info for line in remote):
+            yield path
+
+
+def _list_sockets(process: Path) -> Iterator[_Socket]:
+    for name in ("tcp", "tcp6"):
+        with suppress(FileNotFoundError), (process / "net" / name).open() as table:  # IPv6 can be disabled.
+            for row in map(str.split, table):
+                if row[3] in (_ESTABLISHED, _LISTEN):
+                    address, _, port = row[1].partition(":")
+                    yield _Socket(address, port, row[2].partition(":")[0], row[3], f"socket:[{row[9]}]")
+
+
+def _parse_address(text: str) -> IPv4Address | IPv6Address:
+    words = [int(text[start : start + 8], 16) for start in range(0, len(text), 8)]
+    address = ip_address(struct.pack(f"={len(words)}I", *words))
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
