@@ -38,6 +38,7 @@ from hasys.model import cluster_level, compat
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import Timing
 from hasys.store import cluster_policy, last_node
 from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
@@ -465,17 +466,22 @@ class ResourcesService:
             is_current = cluster is not None and cluster.status.history == request.generation
             if is_current and updated != record and self._machine.node(request.node) is not None:
                 await self._writer.write(call, [cluster_policy.write_record(self._machine, updated)], part=part)
-            is_later = cluster is not None and (request.generation, request.step) > (
-                cluster.status.history,
-                record.step,
-            )
-            if is_later and not self._machine.generations_behind:  # A site advances its generation by a switchover.
+            if self._has_taken_other_steps(request):
                 mutation = cluster_policy.write_record(self._machine, replace(record, step=request.step))
                 mutation.put_status.cluster.status.history = request.generation
                 await self._writer.write(call, [mutation], part=part)
             return api_pb2.ConfirmPolicyStepResponse()
 
         return await retry_write_on_errors(write, Conflict)
+
+    def _has_taken_other_steps(self, request: api_pb2.ConfirmPolicyStepRequest) -> bool:
+        """Return whether a voting server is ahead of this recovered cluster. A site catches up by a switchover."""
+        machine = self._machine
+        cluster, node = machine.cluster(), machine.node(request.node)
+        if cluster is None or node is None or node.spec.role != pb.NodeSpec.Voter:
+            return False
+        is_later = (request.generation, request.step) > (cluster.status.history, self._policy.step)
+        return is_later and machine.revision >= RECOVERY_JUMP and not machine.generations_behind
 
     async def save_file(self, request: api_pb2.SaveFileRequest, call: CallContext) -> api_pb2.SaveFileResponse:
         """Store the content of a ConfigFile that was edited on the node that runs its group."""

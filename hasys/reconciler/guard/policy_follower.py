@@ -20,7 +20,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.config.policy_mode import DISARMED, Mode, StepNumber
 from hasys.config.policy_mode_file import SavedMode
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
-from hasys.model.coded_messages import concat
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Unavailable
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
@@ -69,7 +69,10 @@ class PolicyFollower(ChangeSender):
         if number < self._number or (number == self._number and await self._has_saved_other_mode(record)):
             # The store is behind. Unless it has been deposed, this node took its steps as a competing survivor.
             generation, step = self._number
-            await self._confirm(api_pb2.ConfirmPolicyStepRequest(node=node, step=step + 1, generation=generation))
+            request = api_pb2.ConfirmPolicyStepRequest(node=node, step=step + 1, generation=generation)
+            # Without an obstacle, this would confirm a step that the node has not taken.
+            set_prose(request, obstacle=msg("policy_change.loading", "the policy is being loaded"))
+            await self._confirm(request)
             return
         obstacle = await self._complete_step(record, number)
         now = anyio.current_time()

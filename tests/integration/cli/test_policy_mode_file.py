@@ -94,6 +94,7 @@ async def test_node_keeps_its_third_voter_while_the_cluster_has_tokens(
 async def test_node_that_took_other_steps_as_a_survivor_asks_for_a_later_one(node: Node, step: int) -> None:
     await node.follow(PolicyRecord(SAFE_MODE, 5))
     assert (await node.follow(PolicyRecord(Mode("arbiter"), step))).policy == "safe"
+    assert node.reports[-1].obstacle, "the request must not confirm a step"
     assert (await node.follow(PolicyRecord(Mode("arbiter"), node.reports[-1].step))).policy == "arbiter"
 
 
