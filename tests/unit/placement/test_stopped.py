@@ -19,9 +19,9 @@ WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupReco
 STOPPED = GroupRecord(Assignment(epoch=4, cause="stop by kim", stopped=True, last_node="n1"), reason="stop by kim")
 
 
-def decide_operation(kind: OperationType, group: Group, **spec: str) -> DecisionSummary:
+def decide_operation(kind: OperationType, group: Group, actor: str = "kim", **spec: str) -> DecisionSummary:
     nodes = {name: make_node(name, NOW) for name in ("n1", "n2")}
-    operation = Operation("op", kind, "web", actor="kim", since=NOW, **spec)  # type: ignore[arg-type]
+    operation = Operation("op", kind, "web", actor=actor, since=NOW, **spec)  # type: ignore[arg-type]
     return decide(
         ClusterView(PROFILES["default"], 0.0, 0.0, NOW, nodes=nodes, groups={"web": group}, operations=(operation,)),
         NOW,
@@ -40,6 +40,12 @@ def test_stop_is_refused_with_holder_name_when_disk_is_in_use() -> None:
     assert decision.groups == {}
     message = decision.operations["op"].message
     assert message == english("placement.stop_disk_busy", group="web", node="n1", reason="bash (4711) uses it")
+
+
+def test_agent_hands_a_stop_over_only_while_its_node_holds_the_group() -> None:
+    assert decide_operation(OperationType.STOP, WEB, "agent/n1", node="n1").groups["web"].assignment.stopped
+    refusal = decide_operation(OperationType.STOP, WEB, "agent/n2", node="n2").operations["op"].message
+    assert refusal == english("placement.stop_outdated", node="n2", group="web")
 
 
 def test_unassigned_group_can_be_stopped() -> None:
