@@ -173,3 +173,17 @@ def test_node_without_an_agent_fences_only_what_the_leader_can_replace():
     assert held_after(TIMING.agent_grace - 1, "web") == {"web", "db"}
     assert held_after(TIMING.agent_grace) == {"web", "db"}
     assert held_after(2, "web") == {"db"}
+
+
+@pytest.mark.parametrize(
+    ("policy", "groups", "is_killed"), [("safe", {}, True), ("safe", {"web": (1, 1)}, False), ("", {}, False)]
+)
+def test_store_of_a_standby_whose_disk_hangs_leaves_the_pair(policy, groups, is_killed):
+    node, kills = GuardHarness(disk=FakeFileWriter(), policy=policy) if policy else GuardHarness(), []
+    node.guard.deps.disk_probe = DiskProbe(Path("/data"), node.loop, lambda done: None)
+    node.guard.deps.kill_store = lambda: kills.append(node.loop.time)
+    node.guard.start()
+    node.advance(9, **groups)
+    assert not kills
+    node.advance(3, **groups)
+    assert bool(kills) == is_killed
