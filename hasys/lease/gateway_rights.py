@@ -276,6 +276,8 @@ class GatewayRights:
                 desired.pop(group, None)
                 if group not in self.records.reported:
                     self._offered.add(group)
+            elif not is_deaf and self._prepares_yield(group, now):
+                desired.pop(group, None)
             elif group not in desired and self._may_become_sole_owner(group) and not self._expects_yield(group, now):
                 desired[group] = False
         for group, hold in held.items():
@@ -370,6 +372,12 @@ class GatewayRights:
         """Return whether the peer accepts the group and has all its data. A record would outlast the yield."""
         is_alone = group in self._standalone or group in self.records.reported
         return self.lease.is_peer_heard(now) and self._peer_state(group) == ACCEPTED and not is_alone
+
+    def _prepares_yield(self, group: str, now: float) -> bool:
+        """Return whether to delete the record of a broken group, which then runs on the pair lease until its yield."""
+        can_delete = self.yields.fault is not NodeFault.DISK and group not in self._standalone
+        is_accepted = group in self.yields.broken and self._peer_state(group) == ACCEPTED
+        return can_delete and is_accepted and group in self.holder.held_groups() and now < self.lease.until
 
     def _expects_yield(self, group: str, now: float) -> bool:
         """Return whether to postpone the group's record, which a failing disk might be unable to delete again."""

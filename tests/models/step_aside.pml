@@ -7,6 +7,7 @@
  * BREAK=2: X uses its pair lease or writes a record before Y has answered a heartbeat without the yield
  * BREAK=3: X announces the yield although it has a sole-owner record
  * BREAK=4: Y takes the group while a leader's grant to X may be valid
+ * BREAK=5: X deletes its record although it has acknowledged writes alone
  */
 #define HEARTBEATS 4
 
@@ -47,6 +48,7 @@ active proctype pair() {
     :: is_granted ->                                              /* Y's fencing wait covers the expiry. */
        is_granted = false; x_holds = x_holds && (MAY_USE_LEASE || x_record); x_runs = x_holds
     :: MAY_USE_LEASE -> x_record = true
+    :: x_record && MAY_USE_LEASE && (!y_is_stale || BREAK == 5) -> x_record = false
     :: x_record && x_holds -> y_is_stale = true                   /* X acknowledges a write alone. */
     :: !x_runs && (MAY_USE_LEASE || x_record) -> x_holds = true; x_runs = true; x_aside = false
     :: y_is_excluded = true

@@ -150,6 +150,35 @@ def test_group_starts_again_after_its_yield_is_withdrawn(pair):
     assert pair.active_after(5.0) == "n1"
 
 
+def make_sole_owner(fault):
+    pair = GatewayPair(0)
+    pair.network.without_echoes.update(pair.nodes)
+    pair.wait_until_sole_owner("n1")
+    pair.separate_stores()
+    pair.run_for(3.0)
+    pair.broken, pair.fault = {"n1"}, fault
+    return pair
+
+
+@pytest.mark.parametrize(("fault", "active"), [(NodeFault.SERVICE, "n2"), (NodeFault.DISK, "n1")])
+def test_sole_owner_yields_only_if_it_can_delete_its_record(fault, active):
+    pair = make_sole_owner(fault)
+    assert pair.active_after(4.0) == active
+    pair.split_network()
+    pair.power_cycle("n1")
+    assert pair.active_after(6.0) == active
+
+
+def test_sole_owner_writes_its_record_again_if_the_peer_fails_before_the_yield():
+    pair = make_sole_owner(NodeFault.SERVICE)
+    rights = pair.policy_of("n1")
+    rights.can_yield = lambda group, now: False
+    pair.wait_until(lambda: "web" not in rights.records.reported)
+    pair.set_power("n2", on=False)
+    pair.assert_stays_active("n1", 3.0)
+    pair.assert_writes_are_acknowledged()
+
+
 class ForgetsItsYield(GatewayRights):
     def _is_yield_open(self, group):
         return False
