@@ -113,9 +113,10 @@ class CloneDetector:
         dead = {fault.interface: fault.text for fault in faults if fault.fault is FaultLevel.LINK or fault.gateway}
         stopped = waiting.keys() - self._state.persistent.held if self._holder.stage == TOKENS else set()
         cut_off = sorted(g for g in stopped if waiting[g] and all(address.interface in dead for address in waiting[g]))
+        unchecked = stopped - self._planned  # The agent, which checks the network, may start long after the guard.
         self._cut_off_at = {
             group: at
-            for group, at in (self._cut_off_at | dict.fromkeys(cut_off, now)).items()
+            for group, at in (self._cut_off_at | dict.fromkeys((*cut_off, *unchecked), now)).items()
             if group in stopped and now - at < self._holder.isolation_timeout
         }
         if not cut_off:

@@ -199,7 +199,8 @@ def _explain_fault(node: str, group: str, guard_status: Mapping[str, Any], *, is
             cause=peer_fault,
             node=node,
         )
-        return advice if peer_fault else ""
+        is_withheld = group in guard_status.get("tokens", ()) and not guard_status.get("armed", True)
+        return advice if peer_fault else guard_status["message"] if is_withheld else ""
     if group in gateway.get("awaiting_exclusion", ()):
         return msg(
             "local_override.writes_wait",

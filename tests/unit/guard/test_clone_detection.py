@@ -13,6 +13,7 @@ from hasys.guard.fence_plan_entries import Address
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.node.recovery.quorum_override import _explain_fault
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import IP, PLAN, DeferredWriter, TokenHarness
@@ -40,14 +41,17 @@ class FakeProber:
 class BootedNode(TokenHarness):
     """A node that has just booted and whose agent has planned the group."""
 
-    def __init__(self, *answered: str, token: bool = True, policy: str = "safe") -> None:
+    def __init__(
+        self, *answered: str, token: bool = True, policy: str = "safe", stage: str = "", agent_delay: float = 1.0
+    ) -> None:
         self.disk, self.prober = DeferredWriter(), FakeProber(answered)
         state, tokens = PersistentState(agent=AgentProcess(7, 99, "/cg/agent")), {"web": PLAN.epoch} if token else {}
         GuardHarness.__init__(self, state, disk=self.disk, tokens=tokens, policy=policy)
         self.guard.deps.prober, self.guard.deps.peer_addresses = self.prober, {OWN: PEER}
+        self.holder.stage = stage
         self.guard.start()
         self.guard.agent_connected = True
-        self.advance_isolated(1.0)
+        self.advance_isolated(agent_delay)
         self.guard.plan(PLAN)
 
     @property
@@ -74,8 +78,7 @@ NO_GATEWAY = InterfaceFault("eth0", FaultLevel.SILENT, "no response", ("n2",), g
 
 
 def boot_last_node(fault: InterfaceFault) -> BootedNode:
-    node = BootedNode()
-    node.holder.stage = TOKENS
+    node = BootedNode(stage=TOKENS)
     node.guard.set_network_faults((fault,))
     node.advance_isolated(2 * WAIT_SECONDS)
     return node
@@ -84,7 +87,9 @@ def boot_last_node(fault: InterfaceFault) -> BootedNode:
 @pytest.mark.parametrize("fault", [NO_CARRIER, NO_GATEWAY])
 def test_last_node_listens_on_a_working_network_before_it_starts(fault: InterfaceFault) -> None:
     node = boot_last_node(fault)
-    assert has_message(node.guard.health().message, "guard.awaits_network")
+    health = node.guard.health()
+    status = {"tokens": node.holder.tokens(), "armed": health.armed, "message": health.message}
+    assert has_message(_explain_fault("n1", "web", status, is_here=False), "guard.awaits_network")
     node.guard.set_network_faults(())
     node.advance_isolated(WAIT_SECONDS / 2)
     assert not node.is_serving
@@ -95,6 +100,12 @@ def test_last_node_listens_on_a_working_network_before_it_starts(fault: Interfac
 @pytest.mark.parametrize("fault", [replace(NO_GATEWAY, gateway=False), replace(NO_CARRIER, interface="eth1")])
 def test_last_node_starts_if_its_dead_peers_explain_the_fault(fault: InterfaceFault) -> None:
     assert boot_last_node(fault).is_serving
+
+
+def test_last_node_gives_a_late_agent_time_to_check_the_network() -> None:
+    node = BootedNode(stage=TOKENS, agent_delay=WAIT_SECONDS)
+    node.advance_isolated(WAIT_SECONDS / 2)
+    assert not node.is_serving
 
 
 def test_leader_starts_the_group_of_a_last_node_without_a_gateway() -> None:
