@@ -21,7 +21,7 @@ import click
 from hasys.api.client import load_context
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_context_selection import context_option, require_context_path
-from hasys.cli.menu.repairs import NodeAction, Repair, Situation, find_repairs, is_held_locally, local_takeover
+from hasys.cli.menu.repairs import NodeAction, Repair, Situation, find_repairs, is_held_locally
 from hasys.cli.menu.situation import process_rows, read_situation
 from hasys.cli.output.cluster_status_tables import format_no_quorum
 from hasys.cli.output.printing import print_message, print_table, print_wrapped, styled_state
@@ -132,7 +132,7 @@ class ConsoleMenu:
 
     def _run_command(self, *args: str) -> None:
         click.echo(f"$ hasys {shlex.join(args)}")
-        if args[0] == "quarantine":
+        if args[0] == "quarantine" or (args[0] == "recover" and isinstance(self._member, NodeConfig)):
             args = (*args, "--config", str(self._local_member().path))
         # Ctrl-C is for the command alone. Unlike SIG_IGN, a handler is not inherited.
         previous = signal.signal(signal.SIGINT, lambda *_: None)
@@ -159,42 +159,19 @@ class ConsoleMenu:
     def _start_group(self) -> None:
         if (chosen := self._choose_group()) is None:
             return
-        situation, status, group = chosen
-        if not status.cluster.quorum and is_held_locally(situation, group):
-            echo(
-                msg(
-                    "menu.already_held",
-                    "{node} already has {group}; if it has failed, choose Repair",
-                    node=situation.node,
-                    group=group.name,
-                )
-            )
-        elif not status.cluster.quorum and (takeover := local_takeover(situation, group)):
-            self._apply_repair(takeover)
-        else:
-            self._run_command("start", group.name)
+        _, status, group = chosen
+        self._run_command("start" if status.cluster.quorum else "recover", group.name)
 
     def _stop_group(self) -> None:
         if (chosen := self._choose_group()) is None:
             return
         situation, status, group = chosen
         question = msg("menu.confirm_stop_group", "Stop {group}? Its clients lose the service", group=group.name)
-        if status.cluster.quorum or not is_held_locally(situation, group):
-            _require_yes(question)
-            self._run_command("stop", group.name)
-        elif group.name in situation.overridden:
-            _require_yes(question)
+        _require_yes(question)
+        if not status.cluster.quorum and group.name in situation.overridden:
             self._run_command("resolve", group.name, "--node", situation.node, "--role", "standby")
         else:
-            print_message(
-                msg(
-                    "menu.stop_needs_node_stop",
-                    "Without a majority, {group} stops only together with hasys on {node}.",
-                    group=group.name,
-                    node=situation.node,
-                )
-            )
-            self._stop_node()
+            self._run_command("stop", group.name)
 
     def _switch_over(self) -> None:
         if chosen := self._choose_group():
@@ -278,16 +255,10 @@ class ConsoleMenu:
                 raise Refused(_NOT_CONFIRMED)
             if repair not in find_repairs(self._read_situation()):  # The question may have been open for long.
                 raise Refused(msg("menu.situation_changed", "the state has changed meanwhile; nothing was done"))
-        match repair.action:
-            case NodeAction.START:
-                self._start_node()
-            case NodeAction.RESTART_AGENT:
-                lone_node.restart_agent(self._installed_member())
-                echo(msg("menu.agent_restarted", "the agent has restarted, and starts the failed resources again"))
-            case NodeAction.REPLACE_PEER:
-                self._replace_peer(repair.subject)
-            case _:
-                self._run_command(*repair.action)
+        if repair.action is NodeAction.REPLACE_PEER:
+            self._replace_peer(repair.subject)
+        else:
+            self._run_command(*repair.action)
 
     def _replace_peer(self, peer: str) -> None:
         current = ",".join(next(m.addresses for m in self._local_member().members if m.name == peer))

@@ -1,9 +1,9 @@
-"""Find what is wrong with a cluster, and the action that repairs each problem. This module does no I/O."""
+"""List the repairs that the menu offers. For a service that is down, ``hasys recover`` decides. There is no I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum, auto
 
 from hasys.model.coded_messages import msg
@@ -14,8 +14,6 @@ from hasys.v1 import api_pb2 as api
 class NodeAction(Enum):
     """An action of the menu that is not a hasys command, or that needs further input."""
 
-    START = auto()
-    RESTART_AGENT = auto()
     REPLACE_PEER = auto()
 
 
@@ -50,8 +48,6 @@ class Situation:
     """The number of entries in this node's quarantine."""
     overridden: Collection[str] = ()
     """The groups that run on this node under a quorum override."""
-    outdated: Mapping[str, Collection[str]] = field(default_factory=dict)
-    """For each group that runs nowhere, the nodes that can start it only if the operator accepts a loss of data."""
 
 
 def find_repairs(situation: Situation) -> list[Repair]:
@@ -64,9 +60,9 @@ def find_repairs(situation: Situation) -> list[Repair]:
             node=situation.node,
             names=", ".join(situation.stopped_roles),
         )
-        repairs.append(Repair(label, NodeAction.START))
+        repairs.append(Repair(label, ("recover",)))
     if status is not None and status.cluster.quorum:
-        repairs += _repairs_with_majority(situation, status)
+        repairs += _repairs_with_majority(status)
     elif status is not None and situation.node and not situation.stopped_roles:
         repairs += _repairs_without_majority(situation, status)
     if situation.quarantined:
@@ -79,49 +75,29 @@ def find_repairs(situation: Situation) -> list[Repair]:
     return sorted(repairs, key=lambda repair: bool(repair.warning))
 
 
-def _repairs_with_majority(situation: Situation, status: api.StatusResponse) -> Iterator[Repair]:
+def _repairs_with_majority(status: api.StatusResponse) -> Iterator[Repair]:
     states = {node.name: node.state for node in status.nodes}
     for group in status.groups:
         yield from _group_repairs(group)
         if group.phase in (Phase.RUNNING, Phase.DEGRADED):
             yield from _replica_repairs(group, states)
-        for node in situation.outdated.get(group.name, ()):
-            yield _takeover(group.name, node, is_outdated=True)
-    blocked_nodes = {node for group in status.groups if is_blocked(group) for node in group.nodes}
     for node, state in states.items():
         if state == "Drained":
             label = msg("menu.repair_undrain", "{node} is drained: let it run groups again", node=node)
             yield Repair(label, ("undrain", node))
-        elif state == "Lost" and node in blocked_nodes:
-            yield Repair(
-                msg(
-                    "menu.repair_fence_confirm",
-                    "{node} is lost, and a group is blocked: confirm that it is off",
-                    node=node,
-                ),
-                ("fence-confirm", node, "--yes"),
-                msg(
-                    "menu.fence_confirm_warning",
-                    "Check that {node} is powered off and stays off. If it is still running, two nodes will serve the "
-                    "same address and write the same data.",
-                    node=node,
-                ),
-                node,
-            )
 
 
-def is_blocked(group: api.GroupView) -> bool:
-    """Return whether a group should run and cannot start."""
-    return not group.stopped and group.phase in (Phase.BLOCKED, Phase.FAILING_OVER)
+def _recovery(group: api.GroupView) -> Repair:
+    label = msg(
+        "menu.repair_recover", "{group} is {phase}: find the cause and recover it", group=group.name, phase=group.phase
+    )
+    return Repair(label, ("recover", group.name))
 
 
 def _group_repairs(group: api.GroupView) -> Iterator[Repair]:
     name = group.name
-    if group.stopped:
-        yield Repair(msg("menu.repair_start", "{group} is stopped: start it", group=name), ("start", name))
-    elif group.phase == Phase.FAILED or any(resource.state == "Failed" for resource in group.resources):
-        label = msg("menu.repair_retry", "{group} has failed: retry it (fix the cause first)", group=name)
-        yield Repair(label, ("retry", name))
+    if group.phase != Phase.RUNNING:
+        yield _recovery(group)
     if group.paused:
         label = msg("menu.repair_resume", "{group} is paused: re-enable automatic failover", group=name)
         yield Repair(label, ("resume", name))
@@ -156,18 +132,7 @@ def _replica_repairs(group: api.GroupView, states: Mapping[str, str]) -> Iterato
 
 
 def _repairs_without_majority(situation: Situation, status: api.StatusResponse) -> Iterator[Repair]:
-    node = situation.node
-    for group in status.groups:
-        if group.active == node and group.phase == Phase.FAILED:
-            label = msg(
-                "menu.repair_restart_agent",
-                "{group} has failed: restart the agent on {node} to retry it (fix the cause first)",
-                group=group.name,
-                node=node,
-            )
-            yield Repair(label, NodeAction.RESTART_AGENT)
-        elif takeover := local_takeover(situation, group):
-            yield takeover
+    yield from (_recovery(group) for group in status.groups if not group.held_by)
     for peer in situation.peers if status.cluster.policy else ():
         label = msg("menu.repair_replace", "{node} does not respond: replace it if it is permanently lost", node=peer)
         warning = msg(
@@ -178,40 +143,7 @@ def _repairs_without_majority(situation: Situation, status: api.StatusResponse) 
         yield Repair(label, NodeAction.REPLACE_PEER, warning, peer)
 
 
-def local_takeover(situation: Situation, group: api.GroupView) -> Repair | None:
-    """Return the action that starts a group on this node without a majority, or None if there is none."""
-    if group.stopped or is_held_locally(situation, group) or situation.node not in group.nodes:
-        return None
-    return _takeover(group.name, situation.node, is_outdated=situation.node in situation.outdated.get(group.name, ()))
-
-
 def is_held_locally(situation: Situation, group: api.GroupView) -> bool:
     """Return whether this node runs or starts a group although there is no majority."""
     is_permitted = group.active == situation.node and group.phase in (Phase.DEGRADED, Phase.STARTING, Phase.FAILED)
     return is_permitted or group.held_by == situation.node
-
-
-def _takeover(group: str, node: str, *, is_outdated: bool) -> Repair:
-    command = ("failover", group, "--force", "--to", node)
-    warning = msg(
-        "menu.takeover_warning",
-        "Check that no other node runs {group}; a failed ping is no proof. Otherwise two nodes serve it, and the "
-        "writes of one will be lost.",
-        group=group,
-    )
-    if not is_outdated:
-        label = msg("menu.repair_takeover", "{group} does not run here: force it to {node}", group=group, node=node)
-        return Repair(label, command, warning, group)
-    label = msg(
-        "menu.repair_accept_loss",
-        "the replica of {group} on {node} is outdated: start from it and LOSE DATA",
-        group=group,
-        node=node,
-    )
-    loss = msg(
-        "menu.accept_loss_warning",
-        "Acknowledged writes that {node} lacks WILL BE LOST. If you can, start the node that ran {group} last instead.",
-        group=group,
-        node=node,
-    )
-    return Repair(label, (*command, "--accept-loss"), loss + "\n" + warning, group)

@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import replace
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.menu.repairs import Situation, is_blocked
+from hasys.cli.menu.repairs import Situation
 from hasys.config import NodeConfig
 from hasys.linux import procfs
-from hasys.model.errors import HasysError, Refused
+from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import Phase
-from hasys.node.recovery import database_override
 from hasys.node.recovery.quorum_override import fetch_overridden_groups, merge_local_guard_status
 from hasys.node.supervision.process_specs import member_roles
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
 
 
 def read_situation(config: NodeConfig | None) -> Situation:
@@ -53,15 +50,11 @@ def process_rows(config: NodeConfig) -> list[tuple[str, str, str, str]]:
 
 async def _query_cluster(cluster: ClusterClient, config: NodeConfig | None) -> Situation:
     status = await cluster.status()
-    if status.cluster.quorum:
-        outdated = {g.name: await _find_outdated_nodes(cluster, g) for g in status.groups if is_blocked(g)}
-        return Situation(status, outdated=outdated)
-    if config is None:
+    if status.cluster.quorum or config is None:
         return Situation(status)
     _add_cached_groups(status, config)
     await merge_local_guard_status(status)
-    outdated = {g.name: [config.name] for g in status.groups if _lacks_commits(config, g.name)}
-    return Situation(status, overridden=await fetch_overridden_groups(config.guard_socket), outdated=outdated)
+    return Situation(status, overridden=await fetch_overridden_groups(config.guard_socket))
 
 
 def _add_cached_groups(status: api.StatusResponse, config: NodeConfig) -> None:
@@ -78,21 +71,3 @@ def _add_cached_groups(status: api.StatusResponse, config: NodeConfig) -> None:
             )
             for node in group.spec.nodes:
                 view.nodes.setdefault(node.name, "")
-
-
-async def _find_outdated_nodes(cluster: ClusterClient, group: api.GroupView) -> list[str]:
-    outdated = []
-    for node in sorted(group.nodes):
-        spec = pb.OperationSpec(type=pb.OperationSpec.Failover, group=group.name, node=node, force=True)
-        with contextlib.suppress(HasysError):  # No repair is offered for that node then.
-            if (await cluster.what_if(api.WhatIfRequest(operation=spec))).needs:
-                outdated.append(node)
-    return outdated
-
-
-def _lacks_commits(config: NodeConfig, group: str) -> bool:
-    try:
-        database_override.check_in_sync(config, group)
-    except Refused:
-        return True
-    return False

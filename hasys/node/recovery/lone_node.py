@@ -1,4 +1,4 @@
-"""Stop or restart the groups of a node that systemd runs, while there is no majority to do so."""
+"""Stop the groups of a node that systemd runs, while there is no majority to do so."""
 
 from __future__ import annotations
 
@@ -15,12 +15,6 @@ from hasys.util import systemd
 from hasys.workflows.progress import with_timeout
 
 _FENCE_TIMEOUT_SECONDS = 120.0
-
-
-def restart_agent(config: NodeConfig) -> None:
-    """Restart the agent, which adopts the running resources and tries the failed ones again."""
-    agent_restart.announce(config.run_dir)
-    systemd.restart(role_unit_name(config, "agent"))
 
 
 def fence_groups(config: NodeConfig) -> None:

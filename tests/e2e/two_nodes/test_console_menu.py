@@ -16,7 +16,7 @@ from tests.support.cli.terminal import Terminal
 from tests.support.lab import booted
 from tests.support.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip, pause
 from tests.support.lab.instrumented import Cluster
-from tests.support.messages import english, has_message
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(150), proves("A21")]
 
@@ -100,7 +100,8 @@ def test_groups_and_the_node_are_stopped_started_and_repaired(cluster: Cluster) 
         for node in cluster.nodes:
             cluster.machine(node).run("rm", "/run/broken")
         menu.choose(REPAIR, "1")
-        menu.finish("$ hasys retry web")
+        menu.answer("[y/N]", "y")
+        menu.finish("web is running")
         if cluster.wait_running(GROUP) != "n1":
             menu.choose(SWITCHOVER, "1")
             menu.answer("[y/N]", "y")
@@ -116,7 +117,8 @@ def test_groups_and_the_node_are_stopped_started_and_repaired(cluster: Cluster) 
         menu.choose(PROCESSES)
         menu.finish("guard Stopped")
         menu.choose(REPAIR, "1")
-        menu.finish(english("menu.node_started", node="n1"))
+        menu.answer("[y/N]", "y")
+        menu.finish(english("recover.step_start_hasys", node="n1"))
         cluster.wait_ready()
         menu.choose("0")
         menu.terminal.read_to_end()
@@ -125,52 +127,45 @@ def test_groups_and_the_node_are_stopped_started_and_repaired(cluster: Cluster) 
 
 def test_lone_standby_takes_over_only_after_confirmation_and_while_its_peer_is_lost(cluster: Cluster) -> None:
     pause(2)  # The nodes write their state to disk.
-    confirmation = english("menu.type_to_confirm", name=GROUP)
+    confirmation = english("recover.ask_risk")
     cluster.lab.partition(["n1"], ["n2"])
     wait_status(cluster, "n2", "no quorum")
     with open_menu(cluster, "n2") as menu:
         menu.choose(REPAIR, "1")
         menu.answer(confirmation, "y")
-        menu.finish(english("cli.not_confirmed"))
+        menu.finish(english("recover.declined"))
         menu.choose(REPAIR, "1")
         menu.terminal.expect(confirmation)
         assert cluster.settle(GROUP, redundant=False) == "n1"
-        menu.terminal.press(f"{GROUP}\n")
-        menu.finish(english("menu.situation_changed"))
+        menu.terminal.press("yes\n")
+        menu.finish(english("recover.serving", group=GROUP, node="n1"))
 
         cluster.lab.power_off("n1")
         cluster.machine("n2").kill("store")  # A restarted store may not know the group.
         wait_status(cluster, "n2", "no quorum")
-        for entry in (REPAIR, START_GROUP):
-            menu.choose(entry, "1")
-            menu.answer(confirmation, GROUP)
-            menu.answer("[y/N]", "y")
-            menu.finish("quorum override")
-            wait_serving(cluster)
-            menu.choose(STOP_GROUP, "1")
-            menu.answer("[y/N]", "y")
-            menu.finish(english("local_override.ended", node="n2", group=GROUP))
-            until(lambda: not cluster.machine("n2").processes("http.server"), 10, "the program to stop")
+        menu.choose(START_GROUP, "1")
+        menu.answer(confirmation, "yes")
+        menu.finish(english("recover.serving", group=GROUP, node="n2"))
+        wait_serving(cluster)
 
 
-def test_lone_active_repairs_its_failed_group_in_korean(cluster: Cluster) -> None:
+def test_lone_active_stops_and_recovers_its_group_in_korean(cluster: Cluster) -> None:
     pause(2)  # The nodes write their state to disk.
     cluster.lab.power_off("n2")
     n1 = cluster.machine("n1")
-    n1.run("touch", "/run/broken")
-    n1.kill("http.server")
-    until(
-        lambda: has_message(cluster.on_node("n1", "status").stdout, "local_override.resource_failed"), 60, "a failure"
-    )
-    n1.run("rm", "/run/broken")
+    wait_status(cluster, "n1", "no quorum")
     with open_menu(cluster, "n1", "ko") as menu:
-        menu.answer("번호를 입력하십시오", "\uff18")  # A Korean keyboard can be in full-width mode.
-        menu.terminal.expect("재시작")
-        menu.answer("번호를 입력하십시오", "1")
-        wait_serving(cluster)
-        menu.answer("메뉴로 돌아가려면", "")
         menu.answer("번호를 입력하십시오", STOP_GROUP)
         menu.answer("번호를 입력하십시오", "1")
+        menu.answer("[y/N]", "네")
+        menu.answer("메뉴로 돌아가려면", "")
+        assert not n1.processes("http.server")
+        menu.answer("번호를 입력하십시오", "\uff18")  # A Korean keyboard can be in full-width mode.
+        menu.answer("번호를 입력하십시오", "1")
+        menu.answer("[y/N]", "y")
+        wait_serving(cluster)
+        menu.answer("메뉴로 돌아가려면", "")
+        menu.answer("번호를 입력하십시오", STOP_NODE)
         menu.answer("[y/N]", "예")
         menu.answer("메뉴로 돌아가려면", "")
         assert not n1.processes("http.server")
@@ -179,8 +174,7 @@ def test_lone_active_repairs_its_failed_group_in_korean(cluster: Cluster) -> Non
         menu.answer("메뉴로 돌아가려면", "")
         menu.answer("번호를 입력하십시오", START_GROUP)
         menu.answer("번호를 입력하십시오", "1")
-        menu.answer("계속하려면 web", GROUP)
-        menu.answer("[y/N]", "y")
+        menu.answer("yes를 입력하십시오", "예")
         wait_serving(cluster)
         menu.answer("메뉴로 돌아가려면", "")
         menu.terminal.expect("번호를 입력하십시오: ")

@@ -12,7 +12,7 @@ from tests.proofs import proves
 
 pytestmark = proves("A21")
 
-FORCE = ("failover", "web", "--force", "--to", "n2")
+RECOVER = (("recover", "web"), False)
 REPLACE = (NodeAction.REPLACE_PEER, True)
 
 
@@ -39,14 +39,17 @@ def test_healthy_cluster_needs_no_repair() -> None:
 @pytest.mark.parametrize(
     ("state", "command"),
     [
-        ({"phase": "Failed"}, ("retry", "web")),
-        ({"phase": "Degraded", "resources": [{"state": "Failed"}]}, ("retry", "web")),
-        ({"phase": "Stopped", "stopped": True}, ("start", "web")),
+        ({"phase": "Failed"}, ("recover", "web")),
+        ({"phase": "Degraded", "resources": [{"state": "Failed"}]}, ("recover", "web")),
+        ({"phase": "Stopped", "stopped": True}, ("recover", "web")),
+        ({"phase": "Blocked", "n1": "Lost"}, ("recover", "web")),
         ({"paused": True}, ("resume", "web")),
         ({"n1": "Drained"}, ("undrain", "n1")),
     ],
 )
-def test_harmless_repair_needs_no_confirmation(state: dict[str, Any], command: tuple[str, ...]) -> None:
+def test_menu_asks_nothing_if_the_command_is_harmless_or_asks_itself(
+    state: dict[str, Any], command: tuple[str, ...]
+) -> None:
     assert offered(status_with(**state)) == [(command, False)]
 
 
@@ -63,26 +66,17 @@ def test_replica_is_rebuilt_only_on_a_reachable_node_from_a_running_group(replic
     ]
     assert offered(status_with(resources=resources, n1="Lost")) == []
     assert offered(status_with(resources=resources, active="n1")) == []
-    assert offered(status_with(resources=resources, phase="Blocked")) == []
+    assert offered(status_with(resources=resources, phase="Blocked")) == [RECOVER]
 
 
-def test_blocked_group_is_started_only_with_a_typed_confirmation() -> None:
-    status = status_with(phase="Blocked", n1="Lost")
-    fence = (("fence-confirm", "n1", "--yes"), True)
-    assert offered(status) == [fence]
-    assert offered(status, outdated={"web": ["n2"]}) == [((*FORCE, "--accept-loss"), True), fence]
-
-
-def test_lone_node_is_offered_a_takeover_unless_it_has_the_group() -> None:
+def test_lone_node_is_offered_a_recovery_unless_it_serves_the_group() -> None:
     def alone(**group: Any) -> api.StatusResponse:
         return status_with(quorum=False, policy="safe", **{"phase": "Blocked", "active": "", **group})
 
-    assert offered(alone()) == [(FORCE, True), REPLACE]
-    assert offered(alone(), outdated={"web": ["n2"]}) == [((*FORCE, "--accept-loss"), True), REPLACE]
-    assert offered(alone(held_by="n2")) == offered(alone(stopped=True)) == [REPLACE]
-    assert offered(alone(active="n2", phase="Failed")) == [(NodeAction.RESTART_AGENT, False), REPLACE]
+    assert offered(alone()) == offered(alone(active="n2", phase="Failed")) == [RECOVER, REPLACE]
+    assert offered(alone(held_by="n2")) == [REPLACE]
 
 
 @pytest.mark.parametrize("status", [None, status_with(quorum=False, policy="safe", phase="Blocked", active="")])
 def test_stopped_node_is_started_before_its_peer_is_blamed(status: api.StatusResponse | None) -> None:
-    assert offered(status, stopped_roles=("store",)) == [(NodeAction.START, False)]
+    assert offered(status, stopped_roles=("store",)) == [(("recover",), False)]
