@@ -14,6 +14,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.unfinished_commands import describe_record
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
 from hasys.model.placement_records import Phase
+from hasys.node.recovery import split_brain
 from hasys.node.recovery.plan import (
     Action,
     Forecast,
@@ -40,11 +41,14 @@ FENCE_WAIT_CODES = (
 SITE_WAIT_CODE = "placement.remote_takeover_possible"
 MODE_WAIT_CODE = "placement.awaits_majority"
 RELEASE_WAIT_CODE = "placement.not_released"
+FAILED_HOLDER_CODE = "placement.token_on_failed_disk"
+NO_AGENT_CODE = "placement.runs_without_agent"
 NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
 RESTORE_CODES = (NEWEST_REPLICA_CODE, "placement.restore_awaits_nodes", "placement.choice_overwrites_others")
 _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 _APPLY_RECORD_PREFIX = "unfinished-apply."
-_ROLLING_RECORD = "unfinished-cluster.rolling"
+_MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
+"""Continuing a rolling update would reboot servers, and replacing the CA needs every member."""
 
 
 def diagnose(situation: Situation, request: Request) -> Plan:
@@ -62,22 +66,32 @@ def diagnose(situation: Situation, request: Request) -> Plan:
     elif situation.stopped_roles and start not in request.tried:
         names = ", ".join(situation.stopped_roles)
         plan.findings.append(
-            msg("recover.roles_stopped", "not running on {node}: {names}", node=situation.node, names=names)
+            msg(
+                "recover.roles_stopped",
+                "hasys is not fully running on {node} (stopped processes: {names})",
+                node=situation.node,
+                names=names,
+            )
         )
         plan.steps.append(start)
+    elif _are_sites_merging(status, request):
+        plan.waits.append(msg("recover.sites_merging", "waiting for one side of the cluster to rejoin the other"))
     elif status is None:
         plan.obstacles.append(_with_last_resort(situation.error))
     elif status.cluster.rival:
-        plan.obstacles.append(
-            msg(
-                "recover.two_sites",
-                "two sites are serving; choose the one whose writes you give up, and run 'hasys site yield SITE'",
-            )
-        )
+        split_brain.diagnose_sites(status, request, plan)
     else:
         _Diagnosis(situation, status, request, plan).run()
     plan.steps = list(dict.fromkeys(plan.steps))
     return plan
+
+
+def _are_sites_merging(status: api.StatusResponse | None, request: Request) -> bool:
+    """A site that steps down has no majority for a moment, and must not take over again for that reason."""
+    cluster = status.cluster if status else api.ClusterView()
+    if any(step.action is Action.YIELD_SITE for step in request.tried):
+        return bool(cluster.rival or cluster.heir or not cluster.quorum)
+    return bool(cluster.rival) and not cluster.quorum
 
 
 def _with_last_resort(cause: str) -> str:
@@ -129,7 +143,7 @@ class _Diagnosis:
         elif cluster.quorum and not cluster.heir:
             busy = {record.group for record in cluster.unfinished_commands if self._handle_command(record)}
             for group in self._selected_groups() if "" not in busy else ():
-                if group.name not in busy:
+                if group.name not in busy and not self._diagnose_volumes(group):
                     self._diagnose_group(group)
         else:
             self._diagnose_without_majority()
@@ -172,8 +186,8 @@ class _Diagnosis:
             return False
         text = describe_record(record, has_quorum=True)
         is_serving = bool(groups) and all(group.phase in SERVING_PHASES for group in groups)
-        # Continuing a rolling update would reboot servers. Other remedies without a group need the files of their host.
-        is_possible = record.name != _ROLLING_RECORD and (record.group or record.host == self._situation.host)
+        # Remedies without a group need the files of their host.
+        is_possible = record.name not in _MAINTENANCE_RECORDS and (record.group or record.host == self._situation.host)
         is_needed = not is_serving
         if record.name.startswith(_APPLY_RECORD_PREFIX):
             # It leaves running groups without a resource. Its files may have changed, so keep it out of an emergency.
@@ -188,6 +202,17 @@ class _Diagnosis:
             return bool(record.group)
         return True
 
+    def _diagnose_volumes(self, group: api.GroupView) -> bool:
+        """Return whether a disconnected volume decides the next step."""
+        if not self._request.group and (group.stopped or group.in_maintenance):
+            return False
+        active = group.active if group.phase in SERVING_PHASES else ""
+        for volume in (volume for volume in self._situation.volumes if volume.group == group.name):
+            if split_brain.diagnose_volume(volume, active, self._request, self._plan):
+                self._plan.findings.append(_describe_serving(group.name, active) if active else _describe(group))
+                return True
+        return False
+
     def _diagnose_group(self, group: api.GroupView) -> None:
         plan = self._plan
         if group.phase == Phase.RUNNING:
@@ -201,7 +226,18 @@ class _Diagnosis:
         subject = (group.name, "") if group.maintenance else ("", holder.name)
         if group.in_maintenance and holder.state != "Lost" and self._propose(Step(Action.END_MAINTENANCE, *subject)):
             return
-        if group.phase == Phase.DEGRADED:
+        if FAILED_HOLDER_CODE in _reason_codes(group):  # No move can finish until that node is powered off.
+            plan.obstacles.append(_describe(group))
+        elif NO_AGENT_CODE in _reason_codes(group):
+            advice = msg(
+                "recover.unmonitored",
+                "hasys cannot tell whether {group} works on {node}. If it does not, power {node} off, and run "
+                "'hasys recover' on another server",
+                group=group.name,
+                node=holder.name,
+            )
+            plan.obstacles.append(_with_last_resort(advice))
+        elif group.phase == Phase.DEGRADED:
             has_failure = any(resource.state == "Failed" for resource in group.resources)
             if has_failure and not self._propose(Step(Action.RETRY, group.name, group.active)):
                 plan.obstacles.append(_describe(group))
@@ -210,7 +246,7 @@ class _Diagnosis:
         elif group.phase in _CHANGING_PHASES:
             # The only voter of a pair grants nothing while a peer that had returned is lost again.
             peers = self._situation.unconfirmed if self._status.cluster.policy else ()
-            if not any(map(self._propose_confirm_off, peers)):
+            if not any(map(self._propose_confirm_off, peers)) and not (peers and self._situation.probers):
                 plan.waits.append(_describe(group))
         elif not self._propose_start(group):
             plan.obstacles.append(_describe(group))
@@ -238,7 +274,17 @@ class _Diagnosis:
 
     def _propose_confirm_off(self, node: str) -> bool:
         """The confirmation concerns every group, so a sign of life of any of them rules it out."""
-        signs = self._situation.signs_of_life.values()
+        signs = list(self._situation.signs_of_life.values())
+        if names := ", ".join(self._situation.probers):
+            signs.append(
+                msg(
+                    "recover.cannot_probe",
+                    "this machine cannot check whether {node} is still serving; run 'hasys recover' as root on one of "
+                    "these servers: {names}",
+                    node=node,
+                    names=names,
+                )
+            )
         self._plan.obstacles += [sign for sign in signs if sign not in self._plan.obstacles]
         return not signs and self._propose(Step(Action.CONFIRM_OFF, node=node, risks=nodes_off([node])))
 
@@ -299,8 +345,8 @@ class _Diagnosis:
             plan.findings.append(
                 msg(
                     "recover.no_majority",
-                    "there is no majority, and these members do not respond: {names}. Starting them "
-                    "is the safest repair.",
+                    "These machines do not respond: {names}. hasys cannot tell whether they are off or only "
+                    "disconnected. If you can start or reconnect them, do that instead: it loses no data.",
                     names=", ".join(situation.absent),
                 )
             )
@@ -308,7 +354,12 @@ class _Diagnosis:
             if node := situation.serving.get(group.name):
                 plan.findings.append(_describe_serving(group.name, node))
             elif not (group.stopped and self._is_left_alone(group)):
-                plan.findings.append(_describe(group))
+                # The reason of a blocked group would repeat the above, and advise this very command.
+                is_blocked = situation.absent and group.phase == Phase.BLOCKED
+                not_here = msg(
+                    "recover.not_running", "{group} is not running on any server that responds", group=group.name
+                )
+                plan.findings.append(not_here if is_blocked else _describe(group))
                 # Without a majority, only a group that this node holds has one of these phases.
                 action = {Phase.STOPPED.value: Action.START, Phase.FAILED.value: Action.RETRY}.get(group.phase)
                 if not (situation.node and action and self._propose(Step(action, group.name, situation.node))):
@@ -325,7 +376,7 @@ class _Diagnosis:
         if not situation.node or self._request.node not in ("", situation.node):
             return msg(
                 "recover.run_on_server",
-                "without a majority, run 'hasys recover' as root on the server that should serve",
+                "too few machines respond; log in to the server that should serve, and run 'hasys recover' as root",
             )
         if not situation.absent:
             return msg(

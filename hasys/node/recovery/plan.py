@@ -28,6 +28,9 @@ class Action(StrEnum):
     CONTINUE_ALONE = "ContinueAlone"
     TAKE_OVER_SITE = "TakeOverSite"
     OVERRIDE_QUORUM = "OverrideQuorum"
+    YIELD_SITE = "YieldSite"
+    CONNECT_VOLUME = "ConnectVolume"
+    RESOLVE_VOLUME = "ResolveVolume"
 
 
 class RiskKind(StrEnum):
@@ -67,6 +70,7 @@ class Step:
     node: str = ""
     command: str = ""
     """The remedy of an unfinished command."""
+    volume: str = ""
     risks: tuple[Risk, ...] = field(default=(), compare=False)
 
     def has_risk(self, kind: RiskKind) -> bool:
@@ -95,7 +99,7 @@ class Plan:
     def fingerprint(self) -> str:
         """A text that changes with anything that a confirmation covers."""
         risks = sorted((risk.kind.value, risk.group, risk.node) for risk in self.risks)
-        steps = [(step.action.value, step.group, step.node, step.command) for step in self.steps]
+        steps = [(step.action.value, step.group, step.node, step.command, step.volume) for step in self.steps]
         return hashlib.sha256(repr((steps, risks)).encode()).hexdigest()[:16]
 
 
@@ -122,6 +126,16 @@ class Takeover:
 
 
 @dataclass(frozen=True, slots=True)
+class DisconnectedVolume:
+    """A replicated volume of which a replica no longer tries to connect, as after a split brain."""
+
+    group: str
+    name: str
+    nodes: Sequence[str]
+    """The nodes that have reported its state."""
+
+
+@dataclass(frozen=True, slots=True)
 class Situation:
     """The state of the cluster and of the machine on which the command runs."""
 
@@ -144,7 +158,10 @@ class Situation:
     """Without a majority, the node on which each group is known to serve."""
     signs_of_life: Mapping[str, str] = field(default_factory=dict)
     """For each group, any evidence that an absent member still runs it."""
+    probers: Sequence[str] = ()
+    """The servers that can look for such evidence, if this machine cannot."""
     takeover: Takeover | None = None
+    volumes: Sequence[DisconnectedVolume] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,8 +180,8 @@ def nodes_off(nodes: Iterable[str]) -> tuple[Risk, ...]:
 def unknown_loss(group: str, node: str) -> Risk:
     text = msg(
         "recover.unknown_loss",
-        "{group}: the replica on {node} was in sync at the last contact. If another node continued alone after that, "
-        "its writes will be missing.",
+        "{group}: {node} had all the data at its last contact with the others. Nothing is lost, unless another server "
+        "kept serving after that: its writes would be missing.",
         group=group,
         node=node,
     )
@@ -174,8 +191,8 @@ def unknown_loss(group: str, node: str) -> Risk:
 def data_loss(group: str, node: str, cause: str = "") -> Risk:
     text = msg(
         "recover.data_loss",
-        "{group}: acknowledged writes that {node} lacks WILL BE LOST ({cause}). If you can, start the node that has "
-        "them instead.",
+        "{group}: whatever clients saved that has not reached {node} WILL BE LOST ({cause}). To avoid that, answer no, "
+        "and start the server that ran {group} last.",
         group=group,
         node=node,
         cause=cause or msg("recover.not_in_sync", "its replica was not in sync"),
@@ -195,14 +212,13 @@ def inconsistent(group: str, node: str) -> Risk:
 
 def describe_risks(risks: Sequence[Risk]) -> list[str]:
     """Return the warnings that precede the question."""
-    lines = [risk.text for risk in risks if risk.text]
-    if names := ", ".join(risk.node for risk in risks if risk.kind is RiskKind.NODE_OFF):
+    lines = list(dict.fromkeys(risk.text for risk in risks if risk.text))
+    if names := ", ".join(risk.node for risk in risks if risk.kind is RiskKind.NODE_OFF and not risk.text):
         warning = msg(
             "recover.nodes_off",
-            "Check that these machines are powered off, and stay off until their network works: {names}. "
-            "A failed ping is no proof. If one "
-            "of them runs without "
-            "contact to the others, two nodes can serve, and the writes of one will be lost.",
+            "Check that these machines are powered off: {names}. Look at the machine, its management board or its "
+            "hypervisor, because a failed ping is no proof. If one of them is running, two servers can serve at once, "
+            "and data will be lost. Power them on again only when their network works.",
             names=names,
         )
         lines.insert(0, warning)
@@ -226,7 +242,7 @@ def describe_step(step: Step) -> str:
         Action.FAILOVER: msg("recover.step_failover", "force {group} to {node}", group=group, node=node),
         Action.CONTINUE_ALONE: msg(
             "recover.step_continue_alone",
-            "let {node} run all its groups and accept changes alone; the other members rejoin when they return",
+            "let {node} run the services alone; the other machines rejoin by themselves when they return",
             node=node,
         ),
         Action.TAKE_OVER_SITE: msg("recover.step_take_over", "let the site of {node} take over all groups", node=node),
@@ -234,6 +250,18 @@ def describe_step(step: Step) -> str:
             "recover.step_override",
             "run {group} on {node} without a majority, until the next reboot",
             group=group,
+            node=node,
+        ),
+        Action.YIELD_SITE: msg(
+            "recover.step_yield_site",
+            "stop the groups on the side of {node}, which then copies the data of the other side",
+            node=node,
+        ),
+        Action.CONNECT_VOLUME: msg("recover.step_connect_volume", "reconnect the volume {volume}", volume=step.volume),
+        Action.RESOLVE_VOLUME: msg(
+            "recover.step_resolve_volume",
+            "save the volume {volume} of {node} in an image, and replace it with the other server's data",
+            volume=step.volume,
             node=node,
         ),
     }[step.action]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.node.recovery.diagnosis import diagnose
-from hasys.node.recovery.plan import Plan, Request, Risk, RiskKind, Situation, Step, describe_step
+from hasys.node.recovery.plan import Action, Plan, Request, Risk, RiskKind, Situation, Step, describe_step
 from hasys.util.waiting import Attempts, timed_out
 from hasys.workflows.progress import ProgressCallback
 
@@ -29,11 +29,11 @@ class Recovery:
     timeout: float
     confirmed: set[Risk] | None = None
     """The risks that the operator has accepted, or None before the first question."""
-    _tried: list[Step] = field(default_factory=list)
+    tried: list[Step] = field(default_factory=list)
 
     def run(self, request: Request) -> Plan:
         """Return the final diagnosis once the groups serve. Raises ``Refused`` or ``TimedOut``."""
-        request = replace(request, tried=self._tried)
+        request = replace(request, tried=self.tried)
         while (plan := self._await_decision(request)).steps:
             if not self._is_confirmed(plan):
                 self.confirm(plan)
@@ -72,11 +72,13 @@ class Recovery:
         return plan
 
     def _execute(self, step: Step) -> None:
-        self._tried.append(step)
+        self.tried.append(step)
         self.on_progress(msg("recover.executing", "now: {message}", message=describe_step(step)))
         try:
             self.execute(step)
         except TimedOut:  # The step continues, and another one would disturb it.
             raise
         except HasysError as error:
+            if step.action is Action.YIELD_SITE:  # There is no alternative, and nothing to wait for.
+                raise
             self.on_progress(str(error))

@@ -32,7 +32,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "drill/runner.py", "manager/cluster_state.py", "reconciler/guard/address_", "reconciler/groups/teardown.py",
         "reconciler/network/virtual_ip_index.py", "api/schema/offline_validation.py",
         # A recovery checks that no other machine answers for an address.
-        "node/recovery/addresses.py",
+        "node/recovery/addresses.py", "cli/commands/recover/observation.py",
         # An address must not be saved in a network profile.
         "node/doctor/network_configuration.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.

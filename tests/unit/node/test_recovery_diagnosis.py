@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -18,7 +19,18 @@ from hasys.guard.clone_detection import AddressClaim
 from hasys.model.coded_messages import CodedText
 from hasys.model.errors import Refused, TimedOut
 from hasys.node.recovery import addresses, diagnosis
-from hasys.node.recovery.plan import Action, Forecast, Plan, Request, Situation, Step, Takeover, data_loss, unknown_loss
+from hasys.node.recovery.plan import (
+    Action,
+    DisconnectedVolume,
+    Forecast,
+    Plan,
+    Request,
+    Situation,
+    Step,
+    Takeover,
+    data_loss,
+    unknown_loss,
+)
 from hasys.node.recovery.procedure import Recovery
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -62,6 +74,21 @@ def alone(action: Action = Action.CONTINUE_ALONE, loss: Any = None, view: Any = 
     status = api.StatusResponse(groups=[{"name": "web", "phase": "Blocked", **(view or {})}])
     takeover = Takeover(action, [loss("web", "n2")] if loss else [])
     return replace(Situation(status, node="n2", absent=["n1"], takeover=takeover), **changes)
+
+
+def sites(home: str = "", rival: str = "dr1", *, quorum: bool = True) -> Situation:
+    nodes = [{"name": "n1"}, {"name": "n2"}, {"name": "dr1", "site": "dr"}, {"name": "x1", "site": "third"}]
+    return Situation(
+        api.StatusResponse(cluster={"quorum": quorum, "home": home, "rival": rival, "leader": "n1"}, nodes=nodes)
+    )
+
+
+def split(phase: str, nodes: str = "n1 n2") -> Situation:
+    return replace(cluster(phase, "Retry:n1", active="n1"), volumes=[DisconnectedVolume("web", "v", nodes.split())])
+
+
+def connected(node: str = "", *more: Step) -> Request:
+    return Request("web", node, [Step(Action.CONNECT_VOLUME, "web", volume="v"), *more])
 
 
 def summarize(plan: Plan) -> str:
@@ -141,7 +168,32 @@ CASES = {
         ALL,
         "ConfirmSite NodeOff",
     ),
-    "two sites": (Situation(api.StatusResponse(cluster={"quorum": True, "rival": "dr"})), ALL, "stuck"),
+    "cannot probe": (replace(cluster("Blocked", n1="Lost", why=MAY_HOLD), probers=["n2"]), ALL, "stuck"),
+    "two sites": (sites(), ALL, "stuck"),
+    "keep this site": (sites(), TO_N2, "YieldSite dr1 DataLoss"),
+    "keep the other site": (sites("dr", "n1"), TO_N2, "YieldSite dr1 DataLoss"),
+    "keep the DR site": (sites(), Request(node="dr1"), "YieldSite n1 DataLoss"),
+    "two survivors": (sites(rival="n2"), TO_N2, "YieldSite n1 DataLoss"),
+    "holder with a dead disk": (
+        cluster("Blocked", "Switchover:n2", why=reason(diagnosis.FAILED_HOLDER_CODE)),
+        ALL,
+        "stuck",
+    ),
+    "holder without an agent": (cluster("Degraded", why=reason(diagnosis.NO_AGENT_CODE)), ALL, "stuck"),
+    "keep a third site": (sites(), Request(node="x1"), "stuck"),
+    "idle site yields by itself": (sites(quorum=False), TO_N2, "wait"),
+    "no takeover after yielding": (alone(Action.TAKE_OVER_SITE), Request(tried=[Step(Action.YIELD_SITE)]), "wait"),
+    "volume disconnected": (split("Failed"), ALL, "ConnectVolume"),
+    "volume disconnected, serving": (split("Running"), ALL, "nothing"),
+    "volume disconnected, peer lost": (split("Failed", "n1"), ALL, "ConnectVolume n1 UnknownLoss"),
+    "split brain": (split("Failed"), connected(), "stuck"),
+    "split brain, chosen": (split("Failed"), connected("n2"), "ResolveVolume n1 DataLoss"),
+    "split brain, victim serves": (split("Running"), connected("n2"), "stuck"),
+    "no room for the image": (
+        split("Failed"),
+        connected("n1", Step(Action.RESOLVE_VOLUME, "web", "n2", volume="v")),
+        "stuck",
+    ),
     "interrupted": (cluster("Stopped", "Start:n1", stopped=True, record={}), WEB, "FinishCommand Remedy"),
     "command still runs": (cluster("Stopped", "Start:n1", record={"interrupted": False}), WEB, "wait"),
     "interrupted, but serving": (cluster("Running", record={}), ALL, "nothing"),
@@ -256,3 +308,20 @@ def test_replacement_that_node_yaml_lacks_is_a_member(monkeypatch: pytest.Monkey
     monkeypatch.setattr(observation.persistent_object_cache, "read_objects", lambda _: cached)
     config: Any = SimpleNamespace(name="n1", me=first, members=(first, replaced))
     assert [member.name for member in observation.list_members(config)] == ["n1", "n3"]
+
+
+@pytest.mark.parametrize(("member", "probers"), [("", ["n2"]), ("w", ["n2"]), ("dr1", ["n2"]), ("n2", [])])
+def test_only_a_server_next_to_the_lost_node_can_probe_it(
+    monkeypatch: pytest.MonkeyPatch, member: str, probers: list[str]
+) -> None:
+    situation = replace(cluster("Blocked", n1="Lost", why=MAY_HOLD), unconfirmed=["n1"])
+    assert situation.status is not None
+    situation.status.nodes.add(name="dr1", site="dr", state="Ready")
+    situation.status.groups[0].nodes["dr1"] = ""
+    client = Mock(
+        list=AsyncMock(return_value=api.ListResponse(objects=[{"virtual_ip": {"metadata": {"group": "web"}}}]))
+    )
+    monkeypatch.setattr(addresses, "find_other_holders", lambda *_: {})
+    config: Any = SimpleNamespace(name=member, me=None) if member else None
+    observed = asyncio.run(observation._probe_addresses(situation, client, config))
+    assert (list(observed.probers), bool(diagnosis.diagnose(observed, ALL).steps)) == (probers, not probers)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -21,6 +21,7 @@ from hasys.conversion.placement_input import group_of
 from hasys.directories.storage.local_replica import read_lag
 from hasys.guard.client import connect
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, Unknown, Unreached
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import Phase
@@ -29,6 +30,7 @@ from hasys.node.recovery import addresses, database_override, site_takeover, sur
 from hasys.node.recovery.diagnosis import SERVING_PHASES
 from hasys.node.recovery.plan import (
     Action,
+    DisconnectedVolume,
     Forecast,
     Risk,
     Situation,
@@ -53,9 +55,10 @@ from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.sites.recovery import fetch_member_status
+from hasys.workflows.volumes.lookup import list_volumes, query_states
 
 LOSS_CODE, ASYNCHRONOUS_CODE = "placement.needs_accept_loss", "placement.prediction_asynchronous"
-_LEADER_LOSS_SECONDS = 30.0
+_LEADER_LOSS_SECONDS, _VOLUME_QUERY_SECONDS = 30.0, 15.0
 OTHERS_ALIVE_CODES = ("peer_replacement.peer_answers", "survivor.has_quorum")
 
 
@@ -77,11 +80,6 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
             raise
         silent = _list_stores(config) if config and isinstance(error, Unreached) else ()
         return replace(situation, error=str(error), absent=[m.name for m in silent if m.name != situation.node])
-    if config is not None and situation.status is not None and situation.unconfirmed:
-        lost, groups = set(situation.unconfirmed), situation.status.groups
-        waiting = {g.name for g in groups if g.phase not in SERVING_PHASES and not lost.isdisjoint(g.nodes)}
-        cached = (obj for obj in persistent_object_cache.read_objects(config) if ref_of(obj).group in waiting)
-        return replace(situation, signs_of_life=addresses.find_other_holders(cached, config.me))
     if config is None or not situation.absent:
         return situation
     if not config.me.runs_groups:
@@ -125,7 +123,7 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
             if not status.cluster.quorum or status.cluster.heir:
                 break
             try:
-                return await _query_leader(situation, cluster, status)
+                return await _probe_addresses(await _query_leader(situation, cluster, status), cluster, config)
             except (Unavailable, Unknown) as error:  # The leader was lost after it had sent the status.
                 failure = error
         else:
@@ -154,7 +152,37 @@ async def _query_leader(situation: Situation, cluster: Client, status: api.Statu
         groups=_by_name((await cluster.list("Group")).objects),
         forecasts=await fetch_forecasts(cluster, status),
         unconfirmed=sorted(lost - {node.metadata.name for node in nodes if node.status.fence_confirmed}),
+        volumes=await find_disconnected_volumes(cluster, status),
     )
+
+
+async def _probe_addresses(situation: Situation, cluster: Client, config: NodeConfig | None) -> Situation:
+    """Add whether a lost node answers for a group that is down, or else the servers that could find that out."""
+    status, lost = situation.status, set(situation.unconfirmed)
+    if status is None or not lost:
+        return situation
+    waiting = {g.name: g for g in status.groups if g.phase not in SERVING_PHASES and not lost.isdisjoint(g.nodes)}
+    vips = [obj for obj in (await cluster.list("VirtualIP")).objects if ref_of(obj).group in waiting]
+    peers = {name for obj in vips for name in waiting[ref_of(obj).group].nodes}
+    sites = {node.site for node in status.nodes if node.name in lost}
+    probers = [node.name for node in status.nodes if node.name in peers and node.site in sites and node.state != "Lost"]
+    if config is None or (probers and config.name not in probers):
+        return replace(situation, probers=probers)
+    return replace(situation, signs_of_life=await asyncio.to_thread(addresses.find_other_holders, vips, config.me))
+
+
+async def find_disconnected_volumes(cluster: Client, status: api.StatusResponse) -> list[DisconnectedVolume]:
+    """Ask the nodes about the volumes of each group that is down or not redundant. The status shows only one side."""
+    suspects = {g.name for g in status.groups if g.phase != Phase.RUNNING or not g.redundant}
+    alive, found = {node.name for node in status.nodes if node.state != "Lost"}, []
+    for volume in await list_volumes(cluster) if suspects else ():
+        nodes = tuple(node for node in volume.nodes if node in alive and volume.group in suspects)
+        with suppress(HasysError, TimeoutError):  # The other steps need neither the right to ask nor the answer.
+            replies = await asyncio.wait_for(query_states(cluster, replace(volume, nodes=nodes)), _VOLUME_QUERY_SECONDS)
+            states = {node: state for node, state in replies.items() if "down" not in state}
+            if any(peer["state"] == STAND_ALONE for state in states.values() for peer in state["peers"]):
+                found.append(DisconnectedVolume(volume.group, volume.name, list(states)))
+    return found
 
 
 async def _find_groups_with_blocked_writes(config: NodeConfig) -> Sequence[str]:
@@ -256,7 +284,11 @@ def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, 
         if prospect is Prospect.UNUSABLE:
             risks.append(inconsistent(name, node))
     risks += nodes_off(plan.absent)  # The log can name a member that the agent has not heard of.
-    note = msg("recover.may_lack_changes", "{node} may lack the latest changes of the configuration", node=node)
+    note = msg(
+        "recover.may_lack_changes",
+        "if you changed the configuration of hasys just before the outage, {node} may lack that change",
+        node=node,
+    )
     return Takeover(Action.CONTINUE_ALONE, risks, obstacles, [note] if plan.may_lack_changes else [])
 
 

@@ -1,0 +1,109 @@
+"""Diagnose data that two sides have changed separately. Only the operator can choose a side. There is no I/O."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.model.coded_messages import msg
+from hasys.node.recovery.plan import Action, DisconnectedVolume, Plan, Request, Risk, RiskKind, Step
+from hasys.v1 import api_pb2 as api
+
+
+def diagnose_sites(status: api.StatusResponse, request: Request, plan: Plan) -> None:
+    """Plan for a site that has a majority, while another site, or another survivor of this one, serves too."""
+    sites = {node.name: node.site for node in status.nodes}
+    own, rival = status.cluster.home, sites.get(status.cluster.rival)
+    servers = sorted(node.name for node in status.nodes if node.role != "Witness")
+    sides = [[name for name in servers if sites[name] == site] or [status.cluster.rival] for site in (own, rival)]
+    first, second = sorted([[status.cluster.leader], [status.cluster.rival]] if own == rival else sides)
+    plan.findings.append(
+        msg(
+            "recover.sites_diverged",
+            "the cluster has split into two sides, each with its own data: one with {first}, and one with {second}",
+            first=", ".join(first),
+            second=", ".join(second),
+        )
+    )
+    if (request.node in first) == (request.node in second):
+        plan.obstacles.append(_ask_for_choice("hasys recover", first[0], second[0]))
+        return
+    losers = second if request.node in first else first
+    text = msg(
+        "recover.site_loss",
+        "All groups: what clients wrote on {names} since the split WILL BE MISSING from the service. Afterward, "
+        "'hasys quarantine list' there shows what was kept. The groups on the side of {node} may restart once.",
+        names=", ".join(losers),
+        node=request.node,
+    )
+    plan.steps.append(Step(Action.YIELD_SITE, node=losers[0], risks=(Risk(RiskKind.DATA_LOSS, "", losers[0], text),)))
+
+
+def diagnose_volume(volume: DisconnectedVolume, active: str, request: Request, plan: Plan) -> bool:
+    """Return whether the volume decides the next step of its group. ``active`` is the node that serves, or ""."""
+    group, name, chosen = volume.group, volume.name, request.node
+    finding = msg(
+        "recover.volume_disconnected", "{group}: the volume {volume} is no longer replicated", group=group, volume=name
+    )
+    if active and not (request.group or chosen):  # An operator may have disconnected it on purpose.
+        hint = msg("recover.name_group", "to repair that, run 'hasys recover {group}'", group=group)
+        plan.findings.append(finding + "; " + hint)
+        return False
+    plan.findings.append(finding)
+    connect = Step(Action.CONNECT_VOLUME, group, volume=name)
+    if len(volume.nodes) == 1:  # DRBD lets a replica serve while it waits for its peer.
+        text = msg(
+            "recover.volume_unknown_loss",
+            "{group}: if the other server has written to {volume} since replication stopped, those writes will be "
+            "missing.",
+            group=group,
+            volume=name,
+        )
+        node = volume.nodes[0]
+        connect = replace(connect, node=node, risks=(Risk(RiskKind.UNKNOWN_LOSS, group, node, text),))
+    if connect not in request.tried:  # Only the attempt shows whether both sides have written.
+        plan.steps.append(connect)
+    elif len(volume.nodes) != 2:
+        return False
+    elif chosen not in volume.nodes:
+        plan.obstacles.append(_ask_for_choice(f"hasys recover {group}", *volume.nodes))
+    elif active not in ("", chosen):
+        plan.obstacles.append(
+            msg(
+                "recover.volume_in_use",
+                "{group} is running with the data of {active}; to use that of {node} instead, run 'hasys stop {group}' "
+                "and then 'hasys recover {group} --to {node}'",
+                group=group,
+                active=active,
+                node=chosen,
+            )
+        )
+    elif (resolve := _resolve(volume, chosen)) in request.tried:
+        plan.obstacles.append(finding)
+    else:
+        plan.steps.append(resolve)
+    return True
+
+
+def _resolve(volume: DisconnectedVolume, chosen: str) -> Step:
+    victim = next(node for node in volume.nodes if node != chosen)
+    text = msg(
+        "recover.volume_loss",
+        "{group}: what was written to {volume} only on {victim} WILL BE MISSING from the service. It stays in an image "
+        "on {victim}, which needs free space for the whole volume.",
+        group=volume.group,
+        volume=volume.name,
+        victim=victim,
+    )
+    risk = Risk(RiskKind.DATA_LOSS, volume.group, chosen, text)
+    return Step(Action.RESOLVE_VOLUME, volume.group, victim, volume=volume.name, risks=(risk,))
+
+
+def _ask_for_choice(command: str, first: str, second: str) -> str:
+    return msg(
+        "recover.choose_side",
+        "the data of the two sides cannot be merged, so choose the one to keep: run '{command} --to {first}' or "
+        "'{command} --to {second}'",
+        command=command,
+        first=first,
+        second=second,
+    )
