@@ -90,7 +90,7 @@ def test_outdated_replica_needs_more_than_yes(cluster: SimulatedCluster, consent
     current = json.loads(cluster.must_run("recover", "--dry-run", "-o", "json"))["fingerprint"]
     questions: list[str] = []
     cluster.patch.setattr("hasys.cli.commands.recover.command._is_interactive", lambda: True)
-    cluster.patch.setattr("click.confirm", lambda text, **_: questions.append(text) or True)
+    cluster.patch.setattr("click.prompt", lambda text, **_: questions.append(text) or "yes")
     options = {"flag": ["--yes", "--accept-loss"], "fingerprint": ["--confirmed", current], "terminal": []}
     cluster.must_run("recover", *options[consent])
     assert (holder(cluster), len(questions)) == ("n2", int(consent == "terminal"))

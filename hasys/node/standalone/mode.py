@@ -6,18 +6,20 @@ therefore never run the same group, whenever the machine loses power.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import shutil
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from graphlib import TopologicalSorter
+from functools import partial
+from graphlib import CycleError, TopologicalSorter
 
 from hasys.api.schema.adoption_records import adoption_phase
-from hasys.api.schema.kinds import unwrap_resource
+from hasys.api.schema.kinds import ref_of, unwrap_resource
 from hasys.config import NodeConfig
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name
 from hasys.node.recovery import addresses
-from hasys.node.standalone import database, shutdown, units
+from hasys.node.standalone import database, generation, pooler, shutdown, units
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.config_file.content_encoding import to_file_bytes
 from hasys.resources.config_file.driver import desired_ownership
@@ -79,7 +81,8 @@ def plan_standalone(
             msg("standalone.unknown_group", "{node} has no group {group}", node=config.name, group=unknown[0])
         )
     result, chosen, resources = units.UnitSet(), list[pb.Group](), list[pb.Object]()
-    for name in TopologicalSorter({name: group.spec.needs for name, group in groups.items()}).static_order():
+    render = partial(_render_server, config, objects, result)
+    for name in _order_groups(groups, objects):
         if (group := groups.get(name)) is None:
             continue
         members = [o for o in objects if (item := unwrap_resource(o)) is not None and item.metadata.group == name]
@@ -88,7 +91,7 @@ def plan_standalone(
                 msg("standalone.group_omitted", "{group} will not run: {reason}", group=name, reason=obstacle)
             )
             continue
-        units.render_group(result, config.cluster, config.name, group, members, _render_database, is_probe_usable)
+        units.render_group(result, config.cluster, config.name, group, members, render, is_probe_usable)
         chosen.append(group)
         resources += members
     if not chosen:
@@ -100,6 +103,17 @@ def plan_standalone(
         )
         raise Refused(next(iter(result.omissions), nothing))
     return StandalonePlan(chosen, resources, result)
+
+
+def _order_groups(groups: Mapping[str, pb.Group], objects: Sequence[pb.Object]) -> list[str]:
+    needs = {name: group.spec.needs for name, group in groups.items()}
+    with_poolers = TopologicalSorter(needs)
+    for item in (obj.pooler for obj in objects if obj.HasField("pooler")):
+        with_poolers.add(item.metadata.group, item.spec.database_group)
+    try:
+        return list(with_poolers.static_order())
+    except CycleError:
+        return list(TopologicalSorter(needs).static_order())
 
 
 def _can_run(group: pb.Group, node: str) -> bool:
@@ -114,13 +128,20 @@ def _find_obstacle(group: pb.Group, members: Sequence[pb.Object], *, is_named: b
     try:
         for item in (obj.postgresql for obj in members if obj.HasField("postgresql")):
             database.check_usable(find_cluster(item.spec.cluster), group.status.copies[item.metadata.name].system)
-    except HasysError as error:
+    except (HasysError, OSError) as error:
         return str(error)
     return ""
 
 
-def _render_database(resource: pb.PostgreSQL) -> Sequence[str]:
-    return database.render_service(find_cluster(resource.spec.cluster), has_backups=resource.spec.HasField("backup"))
+def _render_server(
+    config: NodeConfig, objects: Sequence[pb.Object], earlier: units.UnitSet, obj: pb.Object, variables: dict[str, str]
+) -> Sequence[str]:
+    if obj.HasField("postgresql"):
+        spec = obj.postgresql.spec
+        return database.render_service(find_cluster(spec.cluster), has_backups=spec.HasField("backup"))
+    if obj.HasField("pooler") and pooler.database_unit(config, obj.pooler) in earlier.files:
+        return pooler.render_service(config, obj.pooler, objects)
+    return ()
 
 
 def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
@@ -180,8 +201,11 @@ def start(config: NodeConfig, record: Record) -> None:
         return
     systemd.control("enable", "--", *record.units)
     sync_directory(systemd.UNIT_DIR / "multi-user.target.wants")
+    errors = _configure_poolers(config, record)
     systemd.control("start", "--", *record.units, check=False, timeout=commands.NO_TIMEOUT)
     addresses.announce(persistent_object_cache.read_objects(config), config.name)
+    if errors:
+        raise Refused(errors[0])
     if failed := [unit for unit in record.units if not systemd.is_active(unit)]:
         raise Refused(
             msg(
@@ -193,8 +217,33 @@ def start(config: NodeConfig, record: Record) -> None:
         )
 
 
-def leave(config: NodeConfig, record: Record) -> None:
-    """Stop and remove the units, and start hasys. No group runs until hasys has a majority or a lease."""
+def _configure_poolers(config: NodeConfig, record: Record) -> list[str]:
+    """Start the database of each pooler, and copy its roles. Return the errors, which must not stop other groups."""
+    objects, errors = persistent_object_cache.read_objects(config), list[str]()
+    for item in (obj.pooler for obj in objects if obj.HasField("pooler")):
+        unit = units.unit_name(config.cluster, item.metadata.group, item.metadata.name)
+        if unit in record.units and (server := pooler.database_unit(config, item)) in record.units:
+            try:
+                systemd.control("start", server, timeout=commands.NO_TIMEOUT)
+                pooler.write_files(config, item, objects)
+                systemd.control("try-reload-or-restart", unit)
+            except (HasysError, OSError) as error:
+                errors.append(concat(unit, ": ", error))
+    return errors
+
+
+def list_complete_groups(config: NodeConfig, record: Record) -> list[str]:
+    """Return the groups of which every resource has a unit. The others may have data that is newer elsewhere."""
+    refs = (ref_of(obj) for obj in persistent_object_cache.read_objects(config) if unwrap_resource(obj) is not None)
+    partial_groups = {r.group for r in refs if units.unit_name(config.cluster, r.group, r.name) not in record.units}
+    return [name for name in record.groups if name not in partial_groups]
+
+
+def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bool:
+    """Stop and remove the units, and start hasys.
+
+    Return whether this node's data of the groups in ``prevailing`` now replaces that of any member that returns.
+    """
     if not is_service_installed(config):
         raise Refused(
             msg("standalone.not_installed", "first run 'hasys install --config {path} --apply'", path=config.path)
@@ -204,6 +253,9 @@ def leave(config: NodeConfig, record: Record) -> None:
     _stop_units(record)
     for cluster in clusters:
         database.close(cluster)
+    is_decided = generation.schedule(config, prevailing)
+    for unit in record.units:
+        shutil.rmtree(pooler.directory_of(unit), ignore_errors=True)
     for name in record.files:
         systemd.remove_drop_in(systemd.UNIT_DIR / name)
     sync_directory(systemd.UNIT_DIR)
@@ -212,6 +264,7 @@ def leave(config: NodeConfig, record: Record) -> None:
     for unit in shutdown.list_node_units(config):
         systemd.remove_drop_in(systemd.UNIT_DIR / f"{unit}.d" / units.DROP_IN_NAME)
     systemd.enable_and_start(node_unit_name(config))
+    return is_decided
 
 
 def _stop_units(record: Record) -> None:

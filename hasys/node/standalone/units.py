@@ -26,7 +26,7 @@ ENVIRONMENT_NAME = "environment"
 RESTART = ("Restart=always", "RestartSec=2s")
 _ONESHOT = ("Type=oneshot", "RemainAfterExit=yes")
 _NOTHING = (*_ONESHOT, "ExecStart=/bin/true")
-_OCF_TIMEOUT_SECONDS = 600.0
+OCF_TIMEOUT_SECONDS = 600.0
 _DEVICE_TIMEOUT_SECONDS = 60
 _PROBE_SCRIPT = (
     'ip neigh flush to "$1" dev "$2"; echo >"/dev/udp/$1/9"; sleep 1.2; '
@@ -49,16 +49,23 @@ class UnitSet:
     """A message for each resource that does not run."""
 
 
+def unit_name(cluster: str, group: str, resource: str) -> str:
+    return f"standalone-{cluster}.{group}.{resource}.service"
+
+
 def render_group(
     result: UnitSet,
     cluster: str,
     node: str,
     group: pb.Group,
     objects: Sequence[pb.Object],
-    render_database: Callable[[pb.PostgreSQL], Sequence[str]],
+    render_server: Callable[[pb.Object, dict[str, str]], Sequence[str]],
     is_probe_usable: Callable[[Sequence[str]], bool] = bool,
 ) -> None:
-    """Add the units of a group. Those of the groups that it needs must have been added before."""
+    """Add the units of a group. Those of the groups that it needs must have been added before.
+
+    ``render_server`` is like :func:`_render`, for the kinds whose units depend on what this machine has installed.
+    """
     name = group.metadata.name
     resources = {ref_of(obj).name: (obj, item.spec) for obj in objects if (item := unwrap_resource(obj)) is not None}
     graph = {key: [other for other in spec.after if other in resources] for key, (_, spec) in resources.items()}
@@ -78,7 +85,7 @@ def render_group(
             continue
         variables = {"HASYS_NODE": node, "HASYS_GROUP": name, "HASYS_RESOURCE": key}
         variables["HASYS_EPOCH"] = str(group.status.assignment.epoch + 1)
-        service = render_database(obj.postgresql) if obj.HasField("postgresql") else _render(obj, node, variables)
+        service = render_server(obj, variables) or _render(obj, node, variables)
         if not service:
             result.omissions.append(
                 msg(
@@ -93,7 +100,7 @@ def render_group(
         if service and obj.WhichOneof("kind") in ("virtual_ip", "shared_disk"):
             probes = _list_probes(objects if obj.HasField("shared_disk") else [obj], node)
             service = (*(f"ExecStartPre={command_line(*argv)}" for argv in probes if is_probe_usable(argv)), *service)
-        unit = units[key] = f"standalone-{cluster}.{name}.{key}.service"
+        unit = units[key] = unit_name(cluster, name, key)
         order = [f"After={other}" for other in needed]
         for other in graph[key]:
             strength = "Wants" if resources[other][1].on_start_failure == pb.Continue else "Requires"
@@ -261,10 +268,10 @@ def _render_ocf(resource: pb.OcfResource, variables: dict[str, str]) -> Sequence
         return ()
     instance = spec.instance or f"{resource.metadata.group}_{resource.metadata.name}"
     parameters = {**spec.parameters, **(read_secret_file(spec.secret_file) if spec.secret_file else {})}
-    environment = action_environment(spec.agent, instance, parameters, timeout=_OCF_TIMEOUT_SECONDS)
+    environment = action_environment(spec.agent, instance, parameters, timeout=OCF_TIMEOUT_SECONDS)
     start, stop = (
         pb.Script(command=[str(agent_path(spec.agent)), verb], env=environment) for verb in ("start", "stop")
     )
     for script in (start, stop):
-        script.timeout.FromSeconds(int(_OCF_TIMEOUT_SECONDS))
+        script.timeout.FromSeconds(int(OCF_TIMEOUT_SECONDS))
     return _render_scripts(start, stop, variables)

@@ -44,7 +44,7 @@ select json_build_array(pg_conf_load_time(),
   (select sum(hashtextextended(rolname || ' ' || rolpassword, 0)) from pg_authid where {_LOGIN_ROLES}),
   (select sum(hashtextextended(roleid || ' ' || member, 0)) from pg_auth_members))
 """  # noqa: S608
-_ROLES_QUERY = f"""
+ROLES_QUERY = f"""
 with recursive memberships (member, role) as (
   select oid, oid from pg_authid where {_LOGIN_ROLES}
   union select memberships.member, roleid from memberships join pg_auth_members m on m.member = memberships.role)
@@ -52,7 +52,7 @@ select coalesce(jsonb_agg(roles order by name), '[]') from (
   select rolname as name, rolpassword as verifier, array_agg(pg_get_userbyid(role) order by role) as member_of
   from pg_authid join memberships on member = oid group by rolname, rolpassword) as roles
 """  # noqa: S608
-_RULES_QUERY = """
+RULES_QUERY = """
 select coalesce(jsonb_agg(case when error is null then jsonb_build_object('type', type, 'databases', database,
   'users', user_name, 'address', address, 'netmask', netmask, 'method', auth_method, 'options', options) end), '[]')
 from pg_hba_file_rules
@@ -94,11 +94,11 @@ class PrimarySession:
         return await self._query(_FINGERPRINT_QUERY)
 
     async def read_roles(self) -> Sequence[Role]:
-        return [Role(**role) for role in await self._query(_ROLES_QUERY)]
+        return [Role(**role) for role in await self._query(ROLES_QUERY)]
 
     async def read_rules(self) -> Sequence[Rule] | None:
         """Return the rules of pg_hba.conf, or None if the file has an error, so that the server does not load it."""
-        rules = await self._query(_RULES_QUERY)
+        rules = await self._query(RULES_QUERY)
         return None if None in rules else [Rule(**rule) for rule in rules]
 
     async def _query(self, sql: str) -> Any:

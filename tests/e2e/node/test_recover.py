@@ -5,24 +5,25 @@ from __future__ import annotations
 import json
 import subprocess
 import tarfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
 
 from hasys.lab import database
-from hasys.lab.cluster import CommandFailed
+from hasys.lab.cluster import CommandFailed, runs
 from hasys.lab.shell import until
 from tests.support.lab import booted, replicated_directory
-from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.environment import GROUP, VIP, lab_or_skip
 from tests.support.lab.instrumented import Cluster
-from tests.support.lab.remote_site import REMOTE_VIP
-from tests.support.lab.site_operations import lose_primary_site
+from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
+from tests.support.lab.site_operations import lose_primary_site, recover_site, start_two_sites
 from tests.support.messages import has_message
 
-pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(340)]
+pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(450)]
 
-DATABASE_VIP = "10.77.0.101"
+DATABASE_VIP, POOLER_VIP = "10.77.0.101", "10.77.0.102"
 UNIT = "[Service]\nExecStart=/bin/sh -c 'test -w /srv && exec sleep 9999'\n"
 UNIT_MANIFEST = """---
 apiVersion: hasys/v1
@@ -30,6 +31,25 @@ kind: SystemdUnit
 metadata: {name: helper, group: shop}
 spec: {unit: helper.service, after: [data]}
 """
+
+
+def run(cluster: Cluster, node: str, command: str, status: int = 0) -> str:
+    argv, began = cluster.machine(node).command(*cluster.command(*command.split())), time.monotonic()
+    result = subprocess.run(argv, capture_output=True, text=True, timeout=150, check=False, stdin=subprocess.DEVNULL)
+    print(f"{node}# hasys {command} ({time.monotonic() - began:.0f} s)\n{result.stdout}{result.stderr}")
+    assert result.returncode == status
+    return result.stdout + result.stderr
+
+
+@contextmanager
+def explaining_failure(cluster: Cluster) -> Iterator[None]:
+    try:
+        yield
+    except Exception:
+        for node in (node for node in cluster.nodes if cluster.machine(node).on):
+            print(cluster.machine(node).run("journalctl", "-n", "150", "--no-pager"))
+            print(cluster.on_node(node, "status").stdout, cluster.on_node(node, "events", "--limit", "30").stdout)
+        raise
 
 
 class Services:
@@ -63,7 +83,15 @@ class Services:
             except CommandFailed:
                 return False
 
-        until(can_take_groups, 90, f"the replicas on {node} to be in sync", every=1)
+        until(can_take_groups, 90, f"the replicas on {node} to be in sync", every=2)
+
+    def check_pooler(self) -> None:
+        lab = self.cluster.lab
+        connection = f"host={POOLER_VIP} port=6432 user=postgres connect_timeout=3"
+        password = (lab.record.data / "pgpass").read_text().strip().rpartition(":")[2]
+        script = 'PGPASSWORD=$1 psql -wXtA "$0" -c "create temp table x () on commit drop" 2>&1 || true'
+        until(lambda: "CREATE" in lab.client.run("sh", "-c", script, connection, password), 30, "the pooler", every=1)
+        assert "authentication failed" in lab.client.run("sh", "-c", script, connection, "wrong")
 
     def check_served(self, node: str) -> None:
         """Wait for new acknowledgments, and check that no earlier one was lost."""
@@ -74,13 +102,7 @@ class Services:
         assert self.cluster.machine(node).run("systemctl", "is-active", "helper").strip() == "active"
 
     def run(self, node: str, command: str, status: int = 0) -> str:
-        argv = self.cluster.machine(node).command(*self.cluster.command(*command.split()))
-        result = subprocess.run(
-            argv, capture_output=True, text=True, timeout=120, check=False, stdin=subprocess.DEVNULL
-        )
-        print(f"{node}# hasys {command}\n{result.stdout}{result.stderr}")
-        assert result.returncode == status
-        return result.stdout + result.stderr
+        return run(self.cluster, node, command, status)
 
     def leave_only(self, node: str) -> list[str]:
         """Power off the other members, the witness first, and return them."""
@@ -106,7 +128,8 @@ def running_services(witness: str | None) -> Iterator[Services]:
         lab.record.data.chmod(0o711)
         cluster = Cluster(lab, witness=witness, profile="wan")
         booted.start(cluster)
-        yield Services(cluster)
+        with explaining_failure(cluster):
+            yield Services(cluster)
 
 
 @pytest.mark.parametrize("witness", ["w", None], ids=["witness", "pair"])
@@ -123,10 +146,25 @@ def test_last_server_serves_after_one_confirmation(witness: str | None) -> None:
         services.check_rejoin(others)
 
 
-@pytest.mark.parametrize(("witness", "node"), [("w", "n2"), (None, "n1")], ids=["standby", "active"])
-def test_standalone_mode_survives_a_power_loss_and_is_undone(witness: str | None, node: str) -> None:
-    with running_services(witness) as services:
+def test_standalone_data_prevails_after_an_interrupted_undo() -> None:
+    with running_services("w") as services:
+        cluster, lab, others = services.cluster, services.cluster.lab, services.leave_only("n2")
+        services.run("n2", "recover --standalone --yes")
+        services.check_served("n2")
+        script = '"$@" & while test -e "$0" && kill -0 $!; do sleep 0.01; done; kill -9 $!'
+        undo = cluster.command("recover", "--standalone", "--undo", "--yes")
+        cluster.machine("n2").run("sh", "-c", script, str(cluster.folder / "n2" / "standalone"), *undo, timeout=90)
+        lab.power_off("n2")
+        lab.power_on("n2")
+        until(lambda: cluster.machine("n2").processes("store"), 30, "hasys to start")
+        services.check_rejoin(others)
+
+
+def test_standalone_mode_survives_a_power_loss_and_is_undone() -> None:
+    with running_services(None) as services:
+        node = "n1"
         lab, machine = services.cluster.lab, services.cluster.machine(node)
+        services.run(node, f"postgresql pooler db --address {POOLER_VIP}/24")
         assert has_message(services.run(node, "recover --standalone --yes", 1), "standalone.servers_respond")
         others = services.leave_only(node)
         services.run(node, "recover --standalone --yes")
@@ -135,6 +173,7 @@ def test_standalone_mode_survives_a_power_loss_and_is_undone(witness: str | None
                 lab.power_off(node)
                 lab.power_on(node)
             services.check_served(node)
+            services.check_pooler()
             assert " -m hasys" not in machine.run("ps", "-eo", "args")
             assert "hasys" not in machine.run("nft", "list", "tables")
         assert has_message(services.run(node, "status", 3), "standalone.active")
@@ -142,8 +181,9 @@ def test_standalone_mode_survives_a_power_loss_and_is_undone(witness: str | None
         with tarfile.open(lab.record.data / "help.tar.gz") as archive:
             assert f"help/{node}/local/standalone.json" in archive.getnames()
 
-        services.run(node, "recover --standalone --undo --yes")
+        services.run(node, "recover --standalone --undo --yes --timeout 60s")
         services.check_served(node)
+        services.check_pooler()
         assert not machine.run("find", "/etc/systemd", "-name", "*standalone*")
         services.check_rejoin(others)
 
@@ -164,6 +204,23 @@ def test_standalone_writes_are_quarantined_if_the_other_server_has_served() -> N
         services.wait_for_standby("n1")
         listing = services.run("n1", f"quarantine list -o json --config {cluster.folder}/n1/node.yaml")
         assert {entry["group"] for entry in json.loads(listing)} == {"shop", "db"}
+
+
+@pytest.mark.usefixtures("two_may_run")
+@pytest.mark.parametrize(("kept", "other"), [("n1", "dr1"), ("dr1", "n1")])
+def test_operator_chooses_between_two_serving_sites(kept: str, other: str) -> None:
+    with lab_or_skip() as lab:
+        cluster = start_two_sites(lab)
+        watch = lab.watch([VIP, REMOTE_VIP], cluster.nodes)
+        lab.partition(PRIMARY_SITE_MEMBERS, ("dr1",))
+        assert recover_site(cluster, "--others-are-off") == ""
+        lab.heal()
+        cluster.wait(lambda status: status["cluster"]["rival"], 30, "the sites to meet")
+        assert has_message(run(cluster, other, "recover --yes --accept-loss", 1), "recover.choose_side")
+        assert has_message(run(cluster, other, f"recover --yes --to {kept}", 1), "recover.not_confirmed")
+        run(cluster, other, f"recover --yes --accept-loss --to {kept} --timeout 90s")
+        cluster.wait(lambda status: runs(status, GROUP, kept) and not status["cluster"]["rival"], 30, "one cluster")
+        until(lambda: [*watch.holders(VIP), *watch.holders(REMOTE_VIP)] == [kept], 10, "one site to serve")
 
 
 def test_remote_site_takes_over() -> None:

@@ -46,3 +46,13 @@ def test_other_server_is_checked_before_and_after_the_question(
     monkeypatch.setattr(command, "find_running_member", Mock(side_effect=responses))
     result = hasys("recover", "--standalone", *flags.split())
     assert (has_message(result.output, code), changes.called) == (True, acts), result.output
+
+
+@pytest.mark.parametrize(("answer", "acts"), [("yes", True), (" 예", True), ("y", False), ("", False), ("no", False)])
+def test_warning_needs_a_whole_word(
+    hasys: Run, changes: Mock, monkeypatch: pytest.MonkeyPatch, answer: str, acts: bool
+) -> None:
+    monkeypatch.setattr(command, "find_running_member", lambda *_: "")
+    monkeypatch.setattr(command, "_is_interactive", lambda: True)
+    monkeypatch.setattr("click.prompt", lambda *_, **__: answer)
+    assert (hasys("recover", "--standalone").exit_code == 0, changes.called) == (acts, acts)

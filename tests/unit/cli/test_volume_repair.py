@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -17,6 +18,7 @@ from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.node.volumes import resize_remove
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, use_cluster
@@ -67,6 +69,50 @@ def test_split_brain_is_reported_with_command_to_resolve_it(
     result = hasys("volume", "connect", "data")
     assert result.exit_code == 1
     assert result.stderr.endswith(english("volume_workflow.split_brain", volume="data", names="n1|n2") + "\n")
+
+
+@pytest.mark.parametrize(
+    ("flags", "code"),
+    [
+        ("--accept-loss", "recover.choose_side"),
+        ("--to n1", "recover.not_confirmed"),
+        ("--to n2 --accept-loss", "recover.volume_in_use"),
+        ("--to n1 --accept-loss", ""),
+    ],
+)
+@pytest.mark.usefixtures("instant_waits")
+def test_recover_discards_only_the_side_that_the_operator_gives_up(
+    hasys: Run,
+    make_cluster: Callable[..., FakeVolumeCluster],
+    monkeypatch: pytest.MonkeyPatch,
+    cluster_dir: Path,
+    flags: str,
+    code: str,
+) -> None:
+    fake = make_cluster(set_aside={"done": 1, "size": 1, "image": "/image"}, quarantine={"id": "q1"})
+    respond = fake._respond
+
+    def respond_until_resolved(step: str, node: str, arguments: Responses) -> Responses | str:
+        if "discard n2" in fake.steps:
+            replies = {"state": replica_state(connection="Connected"), "connect": {"why": ""}}
+        else:  # Often only one side gives up.
+            state = replica_state("Primary", "WFConnection") if node == "n1" else replica_state()
+            replies = {"state": state, "connect": {"why": "split brain"}}
+        return replies.get(step) or respond(step, node, arguments)
+
+    nodes = [{"name": name, "state": "Ready"} for name in ("n1", "n2")]
+    status = api.StatusResponse(
+        cluster={"quorum": True}, nodes=nodes, groups=[{"name": "db", "phase": "Running", "active": "n1"}]
+    )
+    monkeypatch.setattr(fake, "_respond", respond_until_resolved)
+    monkeypatch.setattr(fake, "status", AsyncMock(return_value=status))
+    monkeypatch.setattr("hasys.portable.host.is_administrator", lambda: False)
+    result = hasys("recover", "db", "--yes", "--context", cluster_dir / "client" / "client.yaml", *flags.split())
+    assert (result.exit_code, has_message(result.output, code or "recover.volume_loss")) == (bool(code), True), (
+        result.output
+    )
+    changes = [step for step in fake.steps if step.startswith(("set_aside", "discard"))]
+    assert changes == ([] if code else ["set_aside n2", "discard n2"])
 
 
 @proves("D1")

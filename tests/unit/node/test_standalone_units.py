@@ -12,7 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 
 RUN = {"run": {"command": ["app"]}}
-NEEDS_HASYS = {"dns_name", "netbios_name", "load_balancer", "pooler"}
+NEEDS_HASYS = {"dns_name", "netbios_name", "load_balancer"}
 
 
 def render(**resources: tuple[str, dict[str, Any]]) -> units.UnitSet:
@@ -21,7 +21,14 @@ def render(**resources: tuple[str, dict[str, Any]]) -> units.UnitSet:
         for name, (kind, spec) in resources.items()
     ]
     result = units.UnitSet()
-    units.render_group(result, "c", "n1", pb.Group(metadata={"name": "web"}), objects, lambda _: ["ExecStart=postgres"])
+    units.render_group(
+        result,
+        "c",
+        "n1",
+        pb.Group(metadata={"name": "web"}),
+        objects,
+        lambda obj, _: ["ExecStart=server"] * (obj.WhichOneof("kind") in ("postgresql", "pooler")),
+    )
     return result
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import shlex
 import sys
+import termios
+import unicodedata
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
@@ -12,7 +15,8 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.cluster_connection import timeout_option
+from hasys.api.schema.node_steps import volume_steps
+from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, require_context_path
 from hasys.cli.commands.recover import observation
 from hasys.cli.interrupts import multi_step
@@ -22,7 +26,7 @@ from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import Refused
+from hasys.model.errors import Refused, TimedOut
 from hasys.node.config_discovery import find_own_member
 from hasys.node.installation.systemd_unit_installer import node_unit_name
 from hasys.node.recovery import addresses, survivor
@@ -44,8 +48,12 @@ from hasys.node.standalone.notice import describe_standalone
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store.backup_restore import find_running_member
 from hasys.util import systemd
+from hasys.workflows.node_calls import call_step
+from hasys.workflows.volumes import repair
+from hasys.workflows.volumes.lookup import get_volume
 
 _REASON = "hasys recover"
+_CONNECT_SECONDS = 15.0
 
 
 @dataclass(slots=True)
@@ -75,9 +83,22 @@ class _Consent:
             raise Refused(
                 msg("recover.not_confirmed", "not confirmed; answer on a terminal, or use {flags}", flags=flags)
             )
-        question = msg("recover.ask_loss", "Continue and LOSE DATA") if loses_data else msg("recover.ask", "Continue")
-        if not click.confirm(translate(question, err=True), err=True):
+        if loses_data:
+            question = msg("recover.ask_loss", "To continue and LOSE DATA, type yes")
+        elif risks:
+            question = msg("recover.ask_risk", "If you have checked the warnings, type yes to continue")
+        else:
+            question = concat(msg("recover.ask", "Continue"), " [y/N]")
+        if _ask(question) not in ("yes", "예", "네", *(() if risks else ("y",))):
             raise Refused(msg("recover.declined", "not confirmed; these steps were not taken"))
+
+
+def _ask(question: str) -> str:
+    """Return the answer. A key that was pressed during the diagnosis must not confirm a plan that nobody has seen."""
+    with suppress(termios.error, OSError):
+        termios.tcflush(sys.stdin, termios.TCIFLUSH)
+    answer = click.prompt(translate(question, err=True), default="", show_default=False, err=True)
+    return unicodedata.normalize("NFKC", answer).strip().lower()
 
 
 def _is_interactive() -> bool:
@@ -86,7 +107,9 @@ def _is_interactive() -> bool:
 
 @click.command()
 @click.argument("group", type=GROUP, required=False, default="")
-@click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Node to start on. Default: the safest one.")
+@click.option(
+    "--to", "node", type=NODE, default="", metavar="NODE", help="Node whose data to use. Default: the safest one."
+)
 @click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
 @click.option("--yes", is_flag=True, help="Do not ask. This confirms that the members without a response are off.")
 @click.option("--accept-loss", is_flag=True, help="With --yes, also start from an outdated or inconsistent replica.")
@@ -145,6 +168,17 @@ def _run(
         echo(line)
     if recovery.confirmed is None:
         echo(msg("recover.nothing_to_do", "there is nothing to recover"))
+        return
+    taken = {*(confirmed or ()), *(risk for step in recovery.tried for risk in step.risks)}
+    if names := ", ".join(sorted(risk.node for risk in taken if risk.kind is RiskKind.NODE_OFF)):
+        echo(
+            msg(
+                "recover.next_steps",
+                "The recovery is complete. Next, repair these machines and their network, and then power them on: "
+                "{names}. 'hasys status' shows when the services are protected again.",
+                names=names,
+            )
+        )
 
 
 def _describe_findings(plan: Plan) -> list[str]:
@@ -198,11 +232,25 @@ def _execute(config: NodeConfig | None, timeout: float, step: Step) -> None:
         assert config is not None
         _continue_alone(load(config.path), step, timeout)
         return
+    if step.action is Action.CONNECT_VOLUME:
+        run_with_client(partial(_connect_volume, step))
+        return
     options = {"--yes": "", "--reason": _REASON, **({"--config": str(config.path)} if config else {})}
     if step.action is not Action.FINISH_COMMAND:  # A restore has its own, much longer timeout.
         options["--timeout"] = f"{round(timeout * 1000)}ms"
     for arguments in command_lines(step):
         _invoke(arguments, options)
+
+
+async def _connect_volume(step: Step, cluster: ClusterClient) -> None:
+    volume = await get_volume(cluster, step.volume, step.group)
+    if step.node:  # Its peer is lost, so there is no connection to wait for.
+        await call_step(cluster, step.node, volume_steps.connect(*volume.drbd, tries=1, every=0), _REASON)
+        return
+    try:
+        await repair.connect(cluster, volume, tries=1, every=_CONNECT_SECONDS, on_progress=echo)
+    except TimedOut as error:  # The link is down, and one replica can serve meanwhile.
+        echo(str(error))
 
 
 def _continue_alone(config: NodeConfig, step: Step, timeout: float) -> None:
@@ -237,6 +285,8 @@ def command_lines(step: Step) -> list[list[str]]:
         Action.FAILOVER: forced,
         Action.OVERRIDE_QUORUM: forced,
         Action.TAKE_OVER_SITE: ["site", "recover", "--others-are-off"],
+        Action.YIELD_SITE: ["site", "yield", node],
+        Action.RESOLVE_VOLUME: ["volume", "resolve", step.volume, "-g", group, "--victim", node],
     }
     return [arguments[step.action]]
 
@@ -262,8 +312,15 @@ def _find_responding_servers(config: NodeConfig) -> list[str]:
     return [member.name for member in servers if find_running_member([member], config.name)]
 
 
-def _other_servers(config: NodeConfig) -> list[str]:
-    return [m.name for m in observation.list_members(config) if m.runs_groups and m.name != config.name]
+def _keep_others_off(config: NodeConfig) -> list[Risk]:
+    names = [m.name for m in observation.list_members(config) if m.runs_groups and m.name != config.name]
+    text = msg(
+        "standalone.keep_others_off",
+        "Check that these servers are powered off: {names}. A failed ping is no proof. They MUST STAY OFF until "
+        "'hasys recover --standalone --undo' has finished, or they can serve their older data.",
+        names=", ".join(names),
+    )
+    return [replace(risk, text=text) for risk in nodes_off(names)]
 
 
 def _check_others_are_silent(config: NodeConfig, plan: mode.StandalonePlan) -> None:
@@ -286,13 +343,12 @@ def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_
     _check_others_are_silent(config, plan)
     added = [name for name in plan.unit_set.units if name not in record.groups]
     objects = persistent_object_cache.read_objects(config)
-    risks = [*nodes_off(_other_servers(config)), *observation.assess_replicas(config, objects, added)]
+    risks = [*_keep_others_off(config), *observation.assess_replicas(config, objects, added)]
     echo(
         msg(
             "standalone.plan",
-            "hasys will stop on {node}, also after a reboot, and systemd will run these groups: "
-            "{names}. They will have "
-            "no replication, monitors, backups or failover. The other servers must stay off until you undo this.",
+            "hasys will stop on {node}, and stay off after a reboot. systemd will start these groups, which "
+            "interrupts any that are running: {names}. They will have no replication, monitors, backups or failover.",
             node=config.name,
             names=", ".join(plan.unit_set.units),
         )
@@ -337,18 +393,20 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
             node=config.name,
         )
         risks, request, implied = [Risk(RiskKind.DATA_LOSS, text=text)], Request(), []
+        prevailing = []
     else:
         # hasys takes the newest data for a modified replica. What it lacks was given up when the mode began.
+        prevailing = mode.list_complete_groups(config, record)
         kinds = (RiskKind.DATA_LOSS, RiskKind.INCONSISTENT)
-        implied = [Risk(kind, group, config.name) for group in record.groups for kind in kinds]
+        implied = [Risk(kind, group, config.name) for group in prevailing for kind in kinds]
         implied += nodes_off(member.name for member in observation.list_members(config) if not member.runs_groups)
         text = msg(
             "standalone.this_node_wins",
-            "The data on {node} replaces that of the other servers. If one of them has served since standalone mode "
-            "began, its writes will be missing from the service.",
+            "The data and the hasys configuration on {node} replace those of the other servers. If one of them has "
+            "served since standalone mode began, its writes will be missing from the service.",
             node=config.name,
         )
-        risks = [*nodes_off(_other_servers(config)), Risk(RiskKind.UNKNOWN_LOSS, text=text)]
+        risks = [*_keep_others_off(config), Risk(RiskKind.UNKNOWN_LOSS, text=text)]
         request = Request(node=config.name)
     _print_risks(risks)
     if not dry_run:
@@ -357,7 +415,15 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
             raise Refused(
                 msg("recover.plan_changed", "these steps differ from the confirmed ones; start the recovery again")
             )
-        mode.leave(config, record)
+        if not mode.leave(config, record, prevailing) and not names:
+            echo(
+                msg(
+                    "standalone.undecided",
+                    "Keep the other servers off until the groups run. If this command is interrupted, run "
+                    "'hasys recover --to {node}' first.",
+                    node=config.name,
+                )
+            )
         _run(config, request, consent, timeout, {*risks, *implied})
         for group in (obj.group for obj in persistent_object_cache.read_objects(config)):
             if group.metadata.name in record.groups and group.status.assignment.stopped:
