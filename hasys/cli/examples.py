@@ -193,7 +193,11 @@ EXAMPLES: dict[str, list[str]] = {
     "invite": ["hasys invite n2"],
     "leave": ["hasys leave"],
     "cert show": ["hasys cert show", "hasys cert show /etc/hasys/shop/n1"],
-    "cert renew": ["hasys cert renew /etc/hasys/shop/n1 /etc/hasys/shop/client --ca /etc/hasys/shop/ca"],
+    "cert renew": [
+        "hasys cert renew --member w",
+        "hasys cert renew --replace-ca",
+        "hasys cert renew /etc/hasys/shop/n1 /etc/hasys/shop/client --ca /etc/hasys/shop/ca",
+    ],
     "cert fetch-ca": ["hasys cert fetch-ca"],
     "cert issue": ["hasys cert issue lee --person --ca /etc/hasys/shop/ca --out /root/lee"],
     "install": ["hasys install --config /etc/hasys/shop/n1/node.yaml --start"],

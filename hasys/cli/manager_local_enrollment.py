@@ -15,7 +15,7 @@ from hasys.cli.output_translation import translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.node.certificates.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
-from hasys.util.files import read_or_empty
+from hasys.util.certificate_validity import is_same_cluster
 
 _NO_ENROLLMENT = "none"
 
@@ -45,7 +45,7 @@ def plan_local_enrollment(clusters_dir: Path, ceiling: str | None, yes: bool) ->
     if ceiling is None and not context_path().exists():
         return None
     ca = current_cluster_dir() / "ca"
-    name = _enrolled_name(clusters_dir, read_or_empty(current_cluster_dir() / "client" / "ca.crt"))
+    name = _enrolled_name(clusters_dir, current_cluster_dir() / "client" / "ca.crt")
     if ceiling is None and name is not None:
         return None
     if not (ca / "ca.key").is_file():
@@ -86,10 +86,10 @@ def _ask_for_ceiling() -> str:
     return str(click.prompt(question, type=click.Choice((*reversed(CEILINGS), _NO_ENROLLMENT)), err=True))
 
 
-def _enrolled_name(clusters_dir: Path, ca_certificate: bytes) -> str | None:
+def _enrolled_name(clusters_dir: Path, ca_certificate: Path) -> str | None:
     """Return the manager's name in the cluster that has this CA, or None if it is not enrolled there."""
     for file in clusters_dir.glob("*/ca.crt"):
-        if read_or_empty(file) == ca_certificate:
+        if is_same_cluster(file, ca_certificate):
             certificate = read_certificate(file.with_name("client.crt"))
             if organizational_unit(certificate) == "manager":
                 return common_name(certificate)

@@ -19,12 +19,13 @@ from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.api.schema.user_roles import MANAGER_GROUP_PREFIX, Permissions, manager_administrators_group
 from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_certificate import CertificateRenewer
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.no_quorum_polling import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
-from hasys.util.files import read_or_empty
+from hasys.util.certificate_validity import is_same_cluster
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -62,6 +63,7 @@ class WatchedCluster:
         self.client = Client(load_context(directory))
         self.manager_name = _read_manager_name(self.client.context.certificate)
         """The name under which this manager is enrolled. Empty if it has another kind of certificate."""
+        self._renewer = CertificateRenewer(self.client)
         self.state = ClusterState()
         self.last_contact: float | None = None
         """When a server last responded, on the monotonic clock."""
@@ -129,6 +131,8 @@ class WatchedCluster:
             tasks.create_task(self._refresh_server_addresses())
             tasks.create_task(probe_servers(self.client, self._needs_probe, self._on_status))
             tasks.create_task(self._track_outages())
+            if self.manager_name:
+                tasks.create_task(self._renewer.run())
 
     def _needs_probe(self) -> bool:
         return time.monotonic() - self._last_majority_at > STALE_STATUS_SECONDS
@@ -167,6 +171,7 @@ class WatchedCluster:
             )
         self.outages.observe(status, self.last_contact)
         if status.cluster.quorum:
+            self._renewer.observe(status)
             self.state.apply_status(status, self.outages.serving_change_times())
             if (addresses := {node.name: list(node.addresses) for node in status.nodes}) != self._member_addresses:
                 self._member_addresses = addresses
@@ -351,14 +356,12 @@ class ClusterRegistry:
     async def _follow_joined_cluster(self, directory: Path) -> WatchedCluster:
         """Start following a newly joined cluster.
 
-        If a cluster with the same CA is already followed, the new credentials replace the old ones. The cluster keeps
+        If the cluster is already followed, the new credentials replace the old ones. The cluster keeps
         its ID, so its history and the links to it remain valid.
         """
         # The task that follows a cluster reports an unreadable CA file.
-        ca = read_or_empty(load_context(directory).ca)
-        matches = (
-            cluster for cluster in self._clusters.values() if ca and ca == read_or_empty(cluster.client.context.ca)
-        )
+        ca = load_context(directory).ca
+        matches = (cluster for cluster in self._clusters.values() if is_same_cluster(ca, cluster.client.context.ca))
         existing = next(matches, None)
         if existing is None:
             return self.follow_cluster(directory)

@@ -29,6 +29,8 @@ SURVIVOR = 30
 """A member that a survivor has left behind gives up its log by itself."""
 LAST_NODE = 30
 """A cluster of three voters can keep its groups on the last node after successive failures."""
+CA_REPLACEMENT = 30
+"""Members accept a new CA, and recognize a manager by its renewed certificate."""
 STEP_ASIDE = 30
 """The guards of a pair announce their faults to each other, and yield groups without a leader."""
 FREEZING = 30

@@ -862,12 +862,12 @@ _REASONS = (
         "CertificateEnds", W, "the certificate of {node} expires {cause}",
         meaning="Recorded 60, 30, 14, 7, 3, 2 and 1 days before the expiry. The other members reject a member whose "
         "certificate has expired, and all certificates from `hasys init` expire on the same day.",
-        advice="Run `hasys cert renew DIRECTORY --ca DIR` on the machine with the CA key, and copy the files to the "
-        "node. No restart is needed.",
+        advice="The automatic renewal has failed, and the member's log says why. Run `hasys cert renew --member NODE` "
+        "on the machine with the CA key. No restart is needed.",
     ),
     EventReason(
         "CertificateRenewed", N, "the certificate of {node} was renewed and is valid until {cause}",
-        meaning="The certificate was renewed manually, or by the member itself if the CA directory is next to its own.",
+        meaning="The certificate was renewed manually, or automatically a year before its expiry.",
     ),
     # Monitor events, reported by agents.
     EventReason(

@@ -12,7 +12,7 @@ from hasys.model.errors import Refused
 from hasys.node import paths as node_paths
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.portable import host
-from hasys.util.files import read_or_empty
+from hasys.util.certificate_validity import is_same_cluster
 
 
 def load_local_config(path: Path | None = None) -> NodeConfig:
@@ -64,6 +64,6 @@ def find_own_member(context: Path, path: Path | None = None) -> NodeConfig | Non
 
         members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
         if members and context.exists():
-            authority = read_or_empty(load_context(context).ca)
-            members = [member for member in members if read_or_empty(member.ca) == authority]
+            authority = load_context(context).ca
+            members = [member for member in members if is_same_cluster(member.ca, authority)]
     return members[0] if len(members) == 1 else None

@@ -46,6 +46,8 @@ class EngineCallbacks:
     """Returns whether other members should lead in preference to this one."""
     has_successor: Callable[[], bool] = lambda: False
     """Returns whether the log names a successor at another site. Only Raft uses it: an etcd cluster has one site."""
+    get_all_members: Callable[[], Sequence[Member]] = tuple
+    """Returns all members, including those without a store. It is called from other threads."""
     may_promote: Callable[[str], bool] = lambda name: True
     """Returns whether a member that has caught up may begin to vote. Only Raft uses it: etcd has no two-node policy."""
     is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False

@@ -180,6 +180,7 @@ class Store:
                 or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
             ),
             has_successor=lambda: bool(machine.next_generation_starter),
+            get_all_members=lambda: self.directory.members,
             may_promote=self._may_vote,
             is_leader_stranded=lambda leader, unreachable: is_isolated_by_own_link_failure(
                 machine, leader, config.name, unreachable

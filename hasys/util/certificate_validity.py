@@ -23,6 +23,9 @@ from hasys.model.value_class import value_class
 _Field = TypeVar("_Field")
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""
+RENEWAL_SECONDS = 365 * 86_400.0
+"""How long before a certificate expires it is renewed."""
+_BEGIN = "-----BEGIN CERTIFICATE-----"
 _VERSION, _UTC_TIME = 0xA0, 0x17
 """The DER tags of a certificate's optional first field, and of a time with a two-digit year."""
 _EXTENSIONS, _IP_ADDRESS = 0xA3, 0x87
@@ -31,6 +34,8 @@ _ALTERNATIVE_NAMES = b"\x55\x1d\x11"
 """The object identifier 2.5.29.17."""
 _SERIAL_NUMBER = b"\x55\x04\x05"
 """The object identifier 2.5.4.5, an attribute of a subject."""
+ORGANIZATION, LIFETIME_POLICY = b"\x55\x04\x0a", b"\x55\x04\x0c"
+"""The attributes 2.5.4.10 (O) and 2.5.4.12 (title)."""
 
 
 @value_class
@@ -72,7 +77,31 @@ def read_names(certificate: Path) -> set[str]:
 
 def read_key_generation(certificate: Path) -> int:
     """Return the key generation (:mod:`hasys.model.key_generation`) of a PEM certificate. Raise ``ConfigRefused``."""
-    return _read(certificate, _parse_key_generation)
+    return key_generation.parse(read_attribute(certificate, _SERIAL_NUMBER))
+
+
+def read_attribute(certificate: Path, identifier: bytes) -> str:
+    """Return an attribute of a PEM certificate's subject, or "" if it has none. Raise ``ConfigRefused``."""
+    return _read(certificate, lambda pem: _parse_attribute(pem, identifier))
+
+
+def read_subjects(certificates: Path) -> frozenset[bytes]:
+    """Return the encoded subject of each certificate in a PEM file. Raise ``ConfigRefused``."""
+    return _read(certificates, _parse_subjects)
+
+
+@lru_cache(maxsize=64)
+def parse_issuer(pem: bytes) -> bytes:
+    """Return the issuer of a valid certificate, in the encoding of :func:`read_subjects`."""
+    return _issuer_and_subject(pem.decode("ascii"))[0]
+
+
+def is_same_cluster(ca: Path, other_ca: Path) -> bool:
+    """Return whether two CA files belong to one cluster, whose CA may have been extended or replaced in between."""
+    try:
+        return read_attribute(ca, ORGANIZATION) == read_attribute(other_ca, ORGANIZATION) != ""
+    except ConfigRefused:
+        return False
 
 
 def _read(certificate: Path, parse: Callable[[bytes], _Field]) -> _Field:
@@ -101,14 +130,22 @@ def _parse_validity(pem: bytes) -> Validity:
 
 
 @lru_cache(maxsize=4)
-def _parse_key_generation(pem: bytes) -> int:
-    der = _first_certificate_der(pem.decode("ascii"))
-    signed_part = _children(_children(_children(der)[0][1])[0][1])
-    _, subject = signed_part[5 if signed_part[0][0] == _VERSION else 4]
+def _parse_attribute(pem: bytes, identifier: bytes) -> str:
+    _, subject = _issuer_and_subject(pem.decode("ascii"))
     attributes = (_children(_children(part)[0][1]) for _, part in _children(subject))
-    return key_generation.parse(
-        next((value.decode() for (_, kind), (_, value) in attributes if kind == _SERIAL_NUMBER), "")
-    )
+    return next((value.decode() for (_, kind), (_, value) in attributes if kind == identifier), "")
+
+
+@lru_cache(maxsize=4)
+def _parse_subjects(pem: bytes) -> frozenset[bytes]:
+    _, first, *others = pem.decode("ascii").split(_BEGIN)
+    return frozenset(_issuer_and_subject(_BEGIN + body)[1] for body in (first, *others))
+
+
+def _issuer_and_subject(pem: str) -> tuple[bytes, bytes]:
+    signed_part = _children(_children(_children(_first_certificate_der(pem))[0][1])[0][1])
+    issuer = 3 if signed_part[0][0] == _VERSION else 2
+    return signed_part[issuer][1], signed_part[issuer + 2][1]
 
 
 def _children(der: bytes) -> list[tuple[int, bytes]]:
@@ -153,7 +190,7 @@ def wrong_clock_message(certificate: Path) -> str:
 
 def _first_certificate_der(pem: str) -> bytes:
     """Decode the first certificate of a PEM file. The ssl module could, but it would delay the start of the guard."""
-    body = pem.split("-----BEGIN CERTIFICATE-----")[1]
+    body = pem.split(_BEGIN)[1]
     return binascii.a2b_base64(body[: body.index("-----END CERTIFICATE-----")])
 
 

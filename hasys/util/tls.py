@@ -12,7 +12,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.util.certificate_validity import is_clock_behind
 
-_NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
+NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
 
 
 class NotANodeCertificate(HasysError):
@@ -40,7 +40,7 @@ def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.
     context.load_verify_locations(ca)
     context.load_cert_chain(certificate, key)
     if is_clock_behind(certificate):
-        context.verify_flags |= _NO_CHECK_TIME
+        context.verify_flags |= NO_CHECK_TIME
     return context
 
 
@@ -56,6 +56,11 @@ def node_name(certificate: Mapping[str, Any] | None) -> str:
             )
         )
     return str(subject["commonName"])
+
+
+def peer_role(certificate: Mapping[str, Any] | None) -> str:
+    """Return the role in a certificate from ``getpeercert``."""
+    return _subject(certificate).get("organizationalUnitName", "")
 
 
 def peer_key_generation(certificate: Mapping[str, Any] | None) -> int:

@@ -1305,6 +1305,11 @@ class NodesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.GetCaRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.GetCaResponse.FromString,
                 _registered_method=True)
+        self.RenewCertificate = channel.unary_unary(
+                '/hasys.v1.Nodes/RenewCertificate',
+                request_serializer=hasys_dot_v1_dot_api__pb2.RenewCertificateRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.RenewCertificateResponse.FromString,
+                _registered_method=True)
         self.Describe = channel.unary_unary(
                 '/hasys.v1.Nodes/Describe',
                 request_serializer=hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.SerializeToString,
@@ -1356,6 +1361,14 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenewCertificate(self, request, context):
+        """Returns the caller's certificate, renewed for the same key if less than a year remains. Only a server that has the
+        CA key responds, and only to a web manager or to a certificate that was issued to renew itself.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Describe(self, request, context):
         """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there.
         """
@@ -1400,6 +1413,11 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.GetCa,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.GetCaRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.GetCaResponse.SerializeToString,
+            ),
+            'RenewCertificate': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewCertificate,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.RenewCertificateRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.RenewCertificateResponse.SerializeToString,
             ),
             'Describe': grpc.unary_unary_rpc_method_handler(
                     servicer.Describe,
@@ -1527,6 +1545,33 @@ class Nodes:
             '/hasys.v1.Nodes/GetCa',
             hasys_dot_v1_dot_api__pb2.GetCaRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.GetCaResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewCertificate(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/RenewCertificate',
+            hasys_dot_v1_dot_api__pb2.RenewCertificateRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.RenewCertificateResponse.FromString,
             options,
             channel_credentials,
             insecure,

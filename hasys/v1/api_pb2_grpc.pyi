@@ -448,6 +448,10 @@ class NodesStub:
     """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
     certificate that is connected directly to that machine.
     """
+    RenewCertificate: _grpc.UnaryUnaryMultiCallable[_api_pb2.RenewCertificateRequest, _api_pb2.RenewCertificateResponse]
+    """Returns the caller's certificate, renewed for the same key if less than a year remains. Only a server that has the
+    CA key responds, and only to a web manager or to a certificate that was issued to renew itself.
+    """
     Describe: _grpc.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]
     """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
     ListOcfAgents: _grpc.UnaryUnaryMultiCallable[_api_pb2.ListOcfAgentsRequest, _api_pb2.ListOcfAgentsResponse]
@@ -473,6 +477,10 @@ class NodesAsyncStub(NodesStub):
     GetCa: _aio.UnaryUnaryMultiCallable[_api_pb2.GetCaRequest, _api_pb2.GetCaResponse]  # type: ignore[assignment]
     """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
     certificate that is connected directly to that machine.
+    """
+    RenewCertificate: _aio.UnaryUnaryMultiCallable[_api_pb2.RenewCertificateRequest, _api_pb2.RenewCertificateResponse]  # type: ignore[assignment]
+    """Returns the caller's certificate, renewed for the same key if less than a year remains. Only a server that has the
+    CA key responds, and only to a web manager or to a certificate that was issued to renew itself.
     """
     Describe: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]  # type: ignore[assignment]
     """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
@@ -520,6 +528,16 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_api_pb2.GetCaResponse, _abc.Awaitable[_api_pb2.GetCaResponse]]:
         """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
         certificate that is connected directly to that machine.
+        """
+
+    @_abc_1.abstractmethod
+    def RenewCertificate(
+        self,
+        request: _api_pb2.RenewCertificateRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.RenewCertificateResponse, _abc.Awaitable[_api_pb2.RenewCertificateResponse]]:
+        """Returns the caller's certificate, renewed for the same key if less than a year remains. Only a server that has the
+        CA key responds, and only to a web manager or to a certificate that was issued to renew itself.
         """
 
     @_abc_1.abstractmethod

@@ -14,6 +14,7 @@ from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.client.certificate_renewal import renew_if_due
 from hasys.api.client.context import TIMEOUT, Context, from_node_config, load_context
 from hasys.api.client.impersonation import ON_BEHALF_KEY, validated_user
 from hasys.api.client.manager_enrollment import join_manager, keep_servers
@@ -55,6 +56,8 @@ class Client(ServerPool):
 
     async def __aexit__(self, *error: object) -> None:
         await self.close()
+        if not any(error):  # At the end, the renewal delays no urgent request.
+            await renew_if_due(self.context)
 
     def on_behalf(self, name: str, groups: Iterable[str] = (), *, elevated: bool = False) -> Client:
         """Return a client that shares these connections and acts on behalf of a user.

@@ -17,7 +17,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, REQUESTER_KEY, UserIde
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
 from hasys.model import compat, key_generation
-from hasys.model.certificate_names import server_admin_name
+from hasys.model.certificate_names import FIRST_FINGERPRINT, server_admin_name
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -241,7 +241,8 @@ class Authenticator:
                         node=server,
                     )
                 )
-        return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
+        enrolled_as = (attributes.get(FIRST_FINGERPRINT) or _fingerprint(pem)) if role == MANAGER and pem else ""
+        return _make_caller(role, name, enrolled_as)
 
     def _caller_from_forwarded_request(self, store: Caller, forwarded: str, certificate: str) -> Caller:
         """Return the original caller of a request that ``store`` forwarded."""

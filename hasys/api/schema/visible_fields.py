@@ -134,6 +134,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "MemberView": Fields("name role state addresses api_port raft_port lease_port site copies"),
     "ListTasksResponse": Fields("tasks"),
     "ListOcfAgentsResponse": Fields("node agents"),
+    "RenewCertificateResponse": Fields("certificate ca"),
     "DescribeNodeResponse": Fields(all_groups="node certificate_ends ca_ends has_ca_key rolling"),
     "RollingView": Fields(  # The message of a stopped run can quote the command.
         all_groups="state done node step pending updated", administrators="command output message"

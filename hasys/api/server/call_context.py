@@ -36,6 +36,8 @@ class CallContext:
     """Whether the response comes from a committed log entry, so that a majority has confirmed it."""
     request_id: str = ""
     """The ID that the client sends with every attempt of this request, to any server. Empty if there is none."""
+    peer_certificate: bytes = b""
+    """In the Nodes service, the certificate of the connection in PEM format."""
 
     @property
     def command_id(self) -> str:

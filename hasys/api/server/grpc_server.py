@@ -33,6 +33,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.server.adoptions_service import AdoptionsService
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.client_certificates import TrustedIssuers
 from hasys.api.server.command_tracker import CommandTracker
 from hasys.api.server.differences_service import DifferencesService
 from hasys.api.server.forwarding import Forwarder, no_leader_message
@@ -114,6 +115,7 @@ class ApiServer:
             lambda: cluster.status.removed_servers if (cluster := machine.cluster()) is not None else (),
             lambda: cluster.status.replaced_servers if (cluster := machine.cluster()) is not None else {},
         )
+        self._issuers = TrustedIssuers(config.ca)
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()
@@ -314,7 +316,7 @@ class ApiServer:
     def authenticate(self, context: Any) -> Caller:
         auth_context, metadata = context.auth_context(), dict(context.invocation_metadata() or ())
         subject, pem = (auth_context.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
-        return self._auth.authenticate(
+        caller = self._auth.authenticate(
             subject,
             metadata.get(FORWARDED_KEY),
             pem=pem,
@@ -322,6 +324,9 @@ class ApiServer:
             on_behalf=metadata.get(ON_BEHALF_KEY),
             requester=metadata.get(REQUESTER_KEY, ""),
         )
+        if pem and caller.role != NODE:  # The calls of agents are frequent, and must not wait for a disk.
+            self._issuers.check(pem)
+        return caller
 
     def _identity_for_forwarding(self, path: str, context: Any) -> Caller:
         """Return the identity under which a call is forwarded to the leader, which is normally the caller's.

@@ -22,6 +22,7 @@ from hasys.api.schema.errors import Denied, Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.call_context import CallContext, RpcMethod
+from hasys.api.server.client_certificates import ClientRenewals
 from hasys.api.server.forwarding import Forwarder, grpc_target
 from hasys.api.server.node_details import describe_machine
 from hasys.api.server.stream_limits import StreamLimiter
@@ -68,6 +69,7 @@ class NodesService:
         self._is_shared = is_shared
         self._streams = streams
         self._machine = machine
+        self._renewals = ClientRenewals(config)
         self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
         # An OCF agent that hangs must not occupy the threads that the rest of the store uses.
         self._ocf_threads = ThreadPoolExecutor(MAX_CONCURRENT_HELPERS, "ocf-metadata")
@@ -232,6 +234,12 @@ class NodesService:
         key = await asyncio.to_thread(read_or_empty, self._config.path.parent.parent / "ca" / "ca.key")
         return api.GetCaResponse(present=bool(key), key=key if request.include_key else b"")
 
+    async def renew_certificate(
+        self, request: api.RenewCertificateRequest, call: CallContext
+    ) -> api.RenewCertificateResponse:
+        """Return the certificate that the caller should use from now on."""
+        return await self._renewals.renew(call, self._machine.cluster_level)
+
     async def describe(self, request: api.DescribeNodeRequest, call: CallContext) -> api.DescribeNodeResponse:
         """Return this machine's certificate dates and the progress of its last rolling run."""
         call.caller.require_admin(msg("permission.describe_node", "read the details of a node"))
@@ -313,8 +321,9 @@ class NodesRouter:
         async def handle(raw: bytes, context: Any) -> bytes:
             try:
                 request, caller = _parse_request(method, raw), self._authenticate(context)
-                if self._is_call_for_this_node(request.node):
-                    response = await serve(request, CallContext(caller, context.time_remaining()))
+                if self._is_call_for_this_node(getattr(request, "node", "")):
+                    pem = context.auth_context().get("x509_pem_cert", (b"",))[0]
+                    response = await serve(request, CallContext(caller, context.time_remaining(), peer_certificate=pem))
                     return response.SerializeToString()
                 if not self._config.me.has_store:
                     return await self._forwarder.forward_unary(method.path, raw, caller, context)

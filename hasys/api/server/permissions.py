@@ -160,6 +160,9 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
         msg("permission.describe_node", "read the details of a node"), Scope.ALL, node=NodeAccess.NO
     ),
     ("Nodes/Logs", ""): _admin_rule(msg("permission.read_logs", "read node logs")),
+    ("Nodes/RenewCertificate", ""): PermissionRule(
+        Role.VIEWER, Scope.ANY, NodeAccess.NO, msg("permission.renew_certificate", "renew a certificate")
+    ),
     ("Nodes/GetCa", ""): _admin_rule(msg("permission.read_ca", "query the CA key")),
     ("Tasks/Submit", ""): _admin_rule(msg("permission.run_commands", "run commands")),
     ("Tasks/Submit", AWAITING_APPROVAL): _REQUEST_TASK,

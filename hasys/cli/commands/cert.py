@@ -12,34 +12,46 @@ from typing import Any
 import click
 import yaml
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
+from hasys.api.client import from_node_config, load_context
+from hasys.api.client.certificate_renewal import credentials_of
+from hasys.api.join.certificate_channel import ChannelUnavailable
 from hasys.api.schema import string_formats
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
+from hasys.cli.manager_rights import is_interactive
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
-from hasys.cli.output_translation import echo
-from hasys.config import DNS_LABEL, NodeConfig
+from hasys.cli.output_translation import echo, translate
+from hasys.config import DNS_LABEL, Member, NodeConfig
 from hasys.config.node_yaml_parser import load, read_yaml
+from hasys.model.certificate_names import FIXED
 from hasys.model.coded_messages import msg
-from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.errors import ConfigRefused, HasysError, NotFound, Refused
+from hasys.node.certificates import ca_distribution
+from hasys.node.certificates.ca_directory import CaDirectory
+from hasys.node.certificates.ca_replacement import CaReplacement
+from hasys.node.certificates.issuer import Issuer
 from hasys.node.certificates.pki import (
     CertificateAuthority,
-    IssuedCertificate,
     common_name,
+    is_issued_by,
+    lifetime_policy,
     organization,
     organizational_unit,
     read_certificate,
+    read_certificates,
 )
 from hasys.node.certificates.remote_renewal import renew_member_certificate
 from hasys.node.certificates.renewal import find_local_ca, renew_and_report
+from hasys.node.certificates.self_renewal import renew_own_certificates
 from hasys.node.config_discovery import load_local_config
 from hasys.node.creation.cluster_directory import write_client_dir
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util import grpc_event_loop
 from hasys.util.certificate_validity import read_key_generation
-from hasys.util.files import read_text, replace_files
+from hasys.util.credentials import Credentials
+from hasys.util.files import lock_directory, read_text
 
 _EXPIRY_WARNING_PERIOD = datetime.timedelta(days=60)
 _CA_OPTION = click.option(
@@ -68,7 +80,7 @@ def show(paths: Sequence[Path], output: str) -> None:
     you can use it in a nightly check.
     """
     files = [file for path in paths or [context_path().parent] for file in _find_certificates(path)]
-    rows = [_certificate_json(file) for file in files]
+    rows = [_certificate_json(file, certificate) for file in files for certificate in read_certificates(file)]
     if output == "json":
         print_json(rows)
     else:
@@ -88,44 +100,105 @@ def show(paths: Sequence[Path], output: str) -> None:
         )
 
 
-@cert.command(short_help="Renew certificates for two years, with new keys.")
+@cert.command(short_help="Renew certificates now, or replace the CA.")
 @click.argument("folders", nargs=-1, type=click.Path(path_type=Path), metavar="[DIRECTORY]...")
 @click.option("--member", "members", type=NODE, multiple=True, metavar="NODE",
               help="Renew the certificate of a running member, on this machine or another. Repeatable.")  # fmt: skip
 @click.option("--ca", type=click.Path(path_type=Path), metavar="DIR",
               help="The CA directory. Default: 'ca' next to the client settings.")  # fmt: skip
+@click.option("--replace-ca", is_flag=True, help="Replace the CA and the keys of all members, without an interruption.")
+@click.option("--force", is_flag=True, help="With --replace-ca, leave out lost members and silent web managers.")
+@click.option("--yes", is_flag=True, help="With --replace-ca, do not ask for confirmation.")
 @context_option
-def renew(folders: Sequence[Path], members: Sequence[str], ca: Path | None) -> None:
-    """Renew the node or client certificate in each DIRECTORY, or that of a member.
+def renew(
+    folders: Sequence[Path], members: Sequence[str], ca: Path | None, replace_ca: bool, force: bool, yes: bool
+) -> None:
+    """Renew the node or client certificate in each DIRECTORY or those of a member, or replace the CA.
 
-    The new certificate has a new key and is valid for two years. Running processes use it for their next connections,
-    so no restart is needed.
+    Certificates renew themselves while a server has the CA key. This command renews them now, with a new key and for
+    two years. Running processes use them for their next connections, so no restart is needed.
 
-    With --member, this machine's member is renewed together with its administrator's certificate. A member on another
-    machine keeps its key, and only its node certificate is renewed.
+    --member also works if the member's certificate has expired, or if it was off while the CA was replaced.
+
+    --replace-ca ends the access of all certificates from 'hasys cert issue'. If it is interrupted, run it again.
     """
-    if not folders and not members:
+    if (folders or members) if replace_ca else force or yes:
+        raise click.UsageError(
+            msg(
+                "cli_cert.replace_ca_usage", "--force and --yes need --replace-ca, which takes no DIRECTORY or --member"
+            )
+        )
+    if not folders and not members and not replace_ca:
         raise click.UsageError(msg("cli_cert.nothing_to_renew", "specify a DIRECTORY or --member NODE"))
     ca_dir, directories = ca or current_cluster_dir() / "ca", list(folders)
+    if replace_ca:
+        _replace_ca(ca_dir, force=force, yes=yes)
     for name in members:
         if load_local_members(current_cluster_dir().glob(f"{glob.escape(name)}/node.yaml")):
             client_dirs = [file.parent for file in current_cluster_dir().glob("client/client.crt")]
             directories += [current_cluster_dir() / name, *client_dirs]
         else:
-            _renew_remote_member(name, CertificateAuthority.load(ca_dir))
+            _renew_remote_member(name, ca_dir)
     for directory in directories:
         kind = "node" if (directory / "node.crt").exists() else "client"
-        _renew_certificate(directory / f"{kind}.crt", directory / f"{kind}.key", directory / "ca.crt", ca_dir)
+        _renew_certificate(Credentials.in_directory(directory, kind), ca_dir)
 
 
-def _renew_remote_member(name: str, authority: CertificateAuthority) -> None:
-    expires_at = run_with_client(lambda client: renew_member_certificate(client, name, authority))
+def _local_member() -> NodeConfig | None:
+    return next(iter(load_local_members(current_cluster_dir().glob("*/node.yaml"))), None)
+
+
+def _manual_issuer(ca_dir: Path, local: NodeConfig | None) -> Issuer:
+    CertificateAuthority.load(ca_dir)  # Its error comes before any question or connection.
+    return Issuer(CaDirectory(ca_dir), read_key_generation(local.certificate) if local else 0, is_manual=True)
+
+
+def _replace_ca(ca_dir: Path, *, force: bool, yes: bool) -> None:
+    local = _local_member()
+    issuer = _manual_issuer(ca_dir, local)
+    if not yes and issuer.directory.successor() is None:
+        warning = msg(
+            "cli_cert.replace_ca_warning",
+            "Certificates from 'hasys cert issue' and copies of a server's client directory will stop working.\n"
+            "Erase each machine that you have removed or replaced: if it starts later, it cannot learn of that.",
+        )
+        echo(warning, err=True)
+        if not is_interactive():
+            raise Refused(msg("cli_cert.replace_ca_unconfirmed", "nothing was changed; add --yes to replace the CA"))
+        click.confirm(translate(msg("cli_cert.ask_replace_ca", "Replace the CA"), err=True), abort=True, err=True)
+    own_files = credentials_of(load_context(context_path()))
+    with lock_directory(own_files.directory):
+        own_files.finish_switch()
+    run_with_client(lambda client: CaReplacement(client, issuer, echo, force=force).run(local.name if local else ""))
+    echo(
+        msg(
+            "cli_cert.ca_replaced",
+            "the CA was replaced; make a new backup, and renew each client that should keep its access with "
+            "'hasys cert renew DIRECTORY'",
+        )
+    )
+
+
+def _renew_remote_member(name: str, ca_dir: Path) -> None:
+    local = _local_member()
+    issuer = _manual_issuer(ca_dir, local)
+    members = grpc_event_loop.run(ca_distribution.current_members(local, load_context(context_path())))
+    if (member := next((member for member in members if member.name == name), None)) is None:
+        raise NotFound(msg("api.node_not_found", "node {node!r} does not exist", node=name))
+    try:
+        expires_at = issuer.update_member(member).expires_at
+    except ChannelUnavailable as error:
+        try:  # The member may have an earlier version.
+            authority = issuer.directory.current()
+            expires_at = run_with_client(lambda client: renew_member_certificate(client, name, authority))
+        except HasysError:
+            raise error from None
     echo(msg("cli_cert.renewed", "{certificate} renewed until {date}", certificate=name, date=_format_date(expires_at)))
 
 
-def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path) -> None:
+def _renew_certificate(files: Credentials, ca_dir: Path) -> None:
     """Replace a certificate, its key and the CA certificate file together, using the CA in ``ca_dir``."""
-    authority = CertificateAuthority.load(ca_dir)
+    authority, certificate = CertificateAuthority.load(ca_dir), files.certificate
     old = read_certificate(certificate)
     if organization(old) != authority.organization:
         raise Refused(
@@ -136,9 +209,7 @@ def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path
                 ca_dir=ca_dir,
             )
         )
-    try:  # This does not check the validity period, so an expired certificate remains renewable.
-        old.verify_directly_issued_by(authority.issued.certificate)
-    except (InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
+    if not is_issued_by(old, *CaDirectory(ca_dir).known_certificates()):
         raise Refused(
             msg(
                 "cli_cert.not_signed_by_ca",
@@ -146,41 +217,26 @@ def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path
                 certificate=certificate,
                 ca_dir=ca_dir,
             )
-        ) from None
-    new = _reissue(authority.for_generation(read_key_generation(certificate)), old, certificate)
-    replace_files({
-        key: (new.key_pem, 0o600),
-        certificate: (new.certificate_pem, 0o644),
-        ca_file: (authority.issued.certificate_pem, 0o644),
-    })  # fmt: skip
-    echo(
-        msg(
-            "cli_cert.renewed",
-            "{certificate} renewed until {date}",
-            certificate=certificate,
-            date=_format_date(new.certificate.not_valid_after_utc),
         )
-    )
-
-
-def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path) -> IssuedCertificate:
-    """Issue a new certificate with the same name and role as ``old``. Raise ``Refused`` for a web manager's."""
-    name = common_name(old)
-    match organizational_unit(old):
-        case "node":
-            return authority.issue_node_certificate(name, _ip_addresses(old))
-        case "admin":
-            return authority.issue_admin_certificate(name)
-        case "person":
-            return authority.issue_user_certificate(name)
-    raise Refused(
-        msg(
-            "cli_cert.belongs_to_manager",
-            "{file} is a web manager's certificate; issue a new one with 'hasys manager invite {name}'",
-            file=file,
-            name=name,
+    if organizational_unit(old) not in ("node", "admin", "person"):
+        raise Refused(
+            msg(
+                "cli_cert.belongs_to_manager",
+                "{file} is a web manager's certificate; issue a new one with 'hasys manager invite {name}'",
+                file=certificate,
+                name=common_name(old),
+            )
         )
-    )
+    if lifetime_policy(old) == FIXED and is_issued_by(old, authority.issued.certificate):
+        raise Refused(
+            msg(
+                "cli_cert.fixed_lifetime",
+                "{certificate} was issued with --days, so it is not extended; issue a new one with 'hasys cert issue'",
+                certificate=certificate,
+            )
+        )
+    date = _format_date(CaDirectory(ca_dir).reissue(files).not_valid_after_utc)
+    echo(msg("cli_cert.renewed", "{certificate} renewed until {date}", certificate=certificate, date=date))
 
 
 @cert.command("fetch-ca", short_help="Copy the CA key from another server to this one.")
@@ -202,8 +258,6 @@ def fetch_ca(path: Path | None) -> None:
 
 def copy_ca_key(config: NodeConfig) -> None:
     """Copy the CA key to this member's machine and report its source. Raises ``HasysError``."""
-    from hasys.node.certificates import ca_distribution
-
     directory = config.path.parent.parent / "ca"
     if not (source := grpc_event_loop.run(ca_distribution.fetch_ca(config))):
         raise Refused(
@@ -219,16 +273,20 @@ def copy_ca_key(config: NodeConfig) -> None:
 @cert.command(hidden=True)
 @click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE")
 def keep(path: Path) -> None:
-    """Renew this member's certificate if the CA key is on this machine, and report its expiry date to the cluster.
+    """Renew this member's certificates, and report the expiry date to the cluster.
 
     The member runs this command itself when a renewal or a warning is due.
     """
     from hasys.api.client.member_certificate_reporter import report_certificate
 
     config = load(path)
+
+    def list_members() -> Sequence[Member]:
+        return grpc_event_loop.run(ca_distribution.current_members(config, from_node_config(config)))
+
     renew_and_report(
         config,
-        _renew_certificate,
+        lambda: renew_own_certificates(config, list_members),
         lambda expires_at, days, renewed: grpc_event_loop.run(
             report_certificate(config, expires_at, days, renewed=renewed)
         ),
@@ -242,6 +300,8 @@ def keep(path: Path) -> None:
     is_flag=True,
     help="Issue a user certificate, which has only the permissions that Access objects grant to NAME.",
 )
+@click.option("--days", type=click.IntRange(1, 3650), metavar="N",
+              help="End the certificate after N days. Default: it renews itself while it is in use.")  # fmt: skip
 @_CA_OPTION
 @click.option(
     "--out",
@@ -251,7 +311,7 @@ def keep(path: Path) -> None:
     help="Directory to create for the certificate and client settings.",
 )
 @context_option
-def issue(name: str, person: bool, ca: Path, out: Path) -> None:
+def issue(name: str, person: bool, days: int | None, ca: Path, out: Path) -> None:
     """Issue a client certificate for NAME.
 
     The certificate is an administrator's unless you pass --person. Client settings like those of the current context
@@ -284,7 +344,7 @@ def issue(name: str, person: bool, ca: Path, out: Path) -> None:
         raise ConfigRefused(
             msg("cli_cert.directory_exists", "{path} already exists; choose another directory", path=out)
         )
-    issued = authority.issue_user_certificate(name) if person else authority.issue_admin_certificate(name)
+    issued = authority.issue_client_certificate("person" if person else "admin", name, days)
     write_client_dir(out, authority, issued, cluster, servers)
     echo(
         msg(
@@ -295,6 +355,8 @@ def issue(name: str, person: bool, ca: Path, out: Path) -> None:
             path=(out / "client.yaml").resolve(),
         )
     )
+    if days is None:
+        echo(msg("cli_cert.renews_itself", "it renews itself while it is in use; --days sets an end instead"), err=True)
 
 
 def _check_user_name(name: str) -> None:
@@ -333,8 +395,7 @@ def _find_certificates(path: Path) -> list[Path]:
     return files
 
 
-def _certificate_json(file: Path) -> dict[str, Any]:
-    certificate = read_certificate(file)
+def _certificate_json(file: Path, certificate: x509.Certificate) -> dict[str, Any]:
     time_left = time_until_expiry(certificate)
     state = (
         "expired" if time_left.total_seconds() < 0 else "ends soon" if time_left < _EXPIRY_WARNING_PERIOD else "valid"

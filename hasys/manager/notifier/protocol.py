@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError, Message
 from hasys.config import DNS_LABEL
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util.certificate_validity import ORGANIZATION, read_attribute, read_validity
 
 _Message = TypeVar("_Message", bound=Message)
 _INVITATION_PREFIX = "hasys-notifier."
@@ -63,8 +64,19 @@ def parse_token(token: str) -> Invitation:
     )
 
 
+_ORIGINAL_CA_SECONDS = 2 * 3652 * 86_400
+"""The validity period of a new cluster's CA, which is backdated."""
+
+
 def ca_digest(certificate: Path) -> str:
-    return hashlib.sha256(certificate.read_bytes().strip()).hexdigest()[:32]
+    """Return a value that identifies the cluster of a CA file. Raises ``ConfigRefused`` or ``OSError``.
+
+    Earlier versions hash the file. That fails once the CA has been extended, because each server does so separately.
+    """
+    period, content = read_validity(certificate), certificate.read_bytes().strip()
+    if period.not_after - period.not_before > _ORIGINAL_CA_SECONDS:
+        content = read_attribute(certificate, ORGANIZATION).encode()
+    return hashlib.sha256(content).hexdigest()[:32]
 
 
 def seal(key: str, message: Message) -> bytes:

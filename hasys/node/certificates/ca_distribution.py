@@ -52,7 +52,7 @@ async def survey_servers(config: NodeConfig, members: Sequence[Member] | None = 
     """
     context = local_context(config)
     if members is None:
-        members = await _current_members(config, context)
+        members = await current_members(config, context)
     others = [member for member in members if member.is_administration_server and member.name != config.name]
     holders, without_key, errors = [], [], {}
     for member, result in zip(others, await asyncio.gather(*(_query(context, m) for m in others)), strict=True):
@@ -93,11 +93,14 @@ async def fetch_ca(config: NodeConfig, members: Sequence[Member] | None = None) 
     return survey.holders[0].name
 
 
-async def _current_members(config: NodeConfig, context: Context) -> Sequence[Member]:
+async def current_members(config: NodeConfig | None, context: Context) -> Sequence[Member]:
+    """Return the cluster's members, or without a leader those in node.yaml. Raises ``HasysError`` without either."""
     try:
         async with Client(context) as client:
             return [member_from_proto(view.name, view) for view in (await client.members()).members]
     except HasysError:
+        if config is None:
+            raise
         return config.members
 
 

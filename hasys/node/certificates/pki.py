@@ -12,21 +12,30 @@ from __future__ import annotations
 
 import datetime
 import ipaddress
+import secrets
+import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from hasys.model import key_generation
+from hasys.model.certificate_names import FIXED, ISSUER_ROLE, RENEWING
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.util.certificate_validity import RENEWAL_SECONDS
 from hasys.util.files import check_private
 
 CA_LIFETIME = datetime.timedelta(days=3652)
 LEAF_LIFETIME = datetime.timedelta(days=731)
+_PROOF_PREFIX = b"hasys next key 1\0"
+"""Keeps the proof of a key from being a valid signature of anything else."""
 _BACKDATE = datetime.timedelta(days=3652)
 """Certificates are valid from ten years ago.
 
@@ -48,20 +57,27 @@ class IssuedCertificate:
 
     @property
     def key_pem(self) -> bytes:
-        return self.key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        )
+        return _key_to_pem(self.key)
 
 
 class CertificateAuthority:
     """Issues the certificates of one cluster."""
 
-    def __init__(self, issued: IssuedCertificate, generation: int = 0) -> None:
+    def __init__(
+        self, issued: IssuedCertificate, generation: int = 0, trusted: Sequence[x509.Certificate] = ()
+    ) -> None:
         self.issued, self.generation = issued, generation
+        self.trusted = trusted or (issued.certificate,)
+        """The CAs that the cluster trusts. There are two while one replaces the other."""
+
+    @property
+    def trusted_pem(self) -> bytes:
+        """The content of a member's or a client's ``ca.crt``."""
+        return to_pem(*self.trusted)
 
     def for_generation(self, generation: int) -> CertificateAuthority:
         """Return this CA as the issuer of certificates of a key generation (:mod:`hasys.model.key_generation`)."""
-        return CertificateAuthority(self.issued, generation)
+        return CertificateAuthority(self.issued, generation, self.trusted)
 
     @property
     def organization(self) -> str:
@@ -73,43 +89,50 @@ class CertificateAuthority:
         """Create the CA of a new cluster."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _make_subject(f"hasys:{cluster_id}", None, f"{cluster[:61]} CA")  # A CN has at most 64 characters.
-        builder = _make_certificate_builder(name, name, key.public_key(), CA_LIFETIME)
-        builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        builder = builder.add_extension(_key_usage(is_ca=True), critical=True)
-        ski = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
-        builder = builder.add_extension(ski, critical=False)
-        return cls(IssuedCertificate(builder.sign(key, hashes.SHA256()), key))
+        return cls(IssuedCertificate(_self_sign(name, key), key))
+
+    def create_successor(self) -> CertificateAuthority:
+        """Create a new CA for the same cluster. Its subject is unique, because TLS libraries look a CA up by it."""
+        old, key = self.issued.certificate, ec.generate_private_key(ec.SECP256R1())
+        name = _make_subject(self.organization, None, common_name(old))
+        name = x509.Name([*name, x509.NameAttribute(NameOID.SERIAL_NUMBER, secrets.token_hex(8))])
+        return CertificateAuthority(IssuedCertificate(_self_sign(name, key, old), key))
+
+    def extend_own_certificate(self) -> x509.Certificate:
+        """Return a longer-lasting certificate of this CA, which verifies everything that the present one does."""
+        return _self_sign(self.issued.certificate.subject, self.issued.key, self.issued.certificate)
 
     @classmethod
-    def load(cls, directory: Path) -> CertificateAuthority:
-        """Read ``ca.crt`` and ``ca.key`` from ``directory``. Raises :class:`ConfigRefused`, naming the file."""
-        certificate = read_certificate(directory / "ca.crt")
+    def load(cls, directory: Path, key_name: str = "ca.key") -> CertificateAuthority:
+        """Read ``ca.crt`` and a key from ``directory``. Raises :class:`ConfigRefused`, naming the file."""
+        trusted = read_certificates(directory / "ca.crt")
         try:
-            check_private(directory / "ca.key")
-            key = serialization.load_pem_private_key((directory / "ca.key").read_bytes(), None)
+            check_private(directory / key_name)
+            key = serialization.load_pem_private_key((directory / key_name).read_bytes(), None)
         except OSError as error:
             raise ConfigRefused(
                 msg(
                     "pki.ca_key_unreadable",
                     "{path}: {output}; the key that 'hasys init' wrote to DIR/ca is required",
-                    path=directory / "ca.key",
+                    path=directory / key_name,
                     output=error.strerror,
                 )
             ) from None
         except (ValueError, TypeError):
             raise ConfigRefused(
-                msg("pki.invalid_ca_key", "{path}: not a private key in PEM format", path=directory / "ca.key")
+                msg("pki.invalid_ca_key", "{path}: not a private key in PEM format", path=directory / key_name)
             ) from None
-        if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
+        certificate = next((ca for ca in trusted if ca.public_key() == key.public_key()), None)
+        if not isinstance(key, ec.EllipticCurvePrivateKey) or certificate is None:
             raise ConfigRefused(
                 msg(
                     "pki.ca_key_mismatch",
                     "{key} is not the private key of {certificate}",
-                    key=directory / "ca.key",
+                    key=directory / key_name,
                     certificate=directory / "ca.crt",
                 )
             )
-        return cls(IssuedCertificate(certificate, key))
+        return cls(IssuedCertificate(certificate, key), trusted=trusted)
 
     def issue_node_certificate(
         self, name: str, addresses: Sequence[str], key: ec.EllipticCurvePrivateKey | None = None
@@ -119,13 +142,18 @@ class CertificateAuthority:
         alt_names += [x509.IPAddress(ipaddress.ip_address(a)) for a in addresses]
         return self._issue_certificate("node", name, alt_names, key=key)
 
+    def issue_client_certificate(self, role: str, name: str, days: int | None = None) -> IssuedCertificate:
+        """Issue a client certificate that renews itself, or else one that ends after ``days`` for good."""
+        lifetime = datetime.timedelta(days=days) if days else None
+        return self._issue_certificate(role, name, [], lifetime, policy=FIXED if days else RENEWING)
+
+    def issue_issuer_certificate(self) -> IssuedCertificate:
+        """Issue the certificate with which this CA calls a member on the certificate channel."""
+        return self._issue_certificate(ISSUER_ROLE, ISSUER_ROLE, [])
+
     def issue_admin_certificate(self, name: str) -> IssuedCertificate:
         """Issue a client certificate with all permissions."""
         return self._issue_certificate("admin", name, [])
-
-    def issue_user_certificate(self, name: str) -> IssuedCertificate:
-        """Issue a client certificate with the permissions that the ``Access`` objects grant to ``name``."""
-        return self._issue_certificate("person", name, [])
 
     def issue_manager_certificate(self, name: str) -> IssuedCertificate:
         """Issue a web manager's client certificate.
@@ -135,14 +163,23 @@ class CertificateAuthority:
         ca_remaining = self.issued.certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
         return self._issue_certificate("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
 
-    def extend(self, old: x509.Certificate) -> x509.Certificate:
-        """Issue a certificate that differs from ``old``, one of this CA's own, only in its validity period."""
-        key, ca = old.public_key(), self.issued.certificate
-        assert isinstance(key, ec.EllipticCurvePublicKey)
-        builder = _make_certificate_builder(old.subject, ca.subject, key, LEAF_LIFETIME, ca.not_valid_before_utc)
-        for extension in old.extensions:
-            builder = builder.add_extension(extension.value, extension.critical)
-        return builder.sign(self.issued.key, hashes.SHA256())
+    def extend(self, old: x509.Certificate, key: ec.EllipticCurvePublicKey | None = None) -> x509.Certificate:
+        """Issue a certificate with the identity of ``old``, which the caller has verified, for its key or for ``key``.
+
+        It never ends earlier than ``old``, and a fixed lifetime stays as it is.
+        """
+        public_key, ca, subject = key or old.public_key(), self.issued.certificate, old.subject
+        assert isinstance(public_key, ec.EllipticCurvePublicKey)
+        end = old.not_valid_after_utc
+        if lifetime_policy(old) != FIXED:
+            end = max(end, _now() + LEAF_LIFETIME)
+        if organizational_unit(old) == "manager" and not _subject_attribute(old, NameOID.DN_QUALIFIER):
+            subject = x509.Name([*subject, x509.NameAttribute(NameOID.DN_QUALIFIER, fingerprint(old))])
+        builder = _make_certificate_builder(
+            subject, ca.subject, public_key, LEAF_LIFETIME, ca.not_valid_before_utc, end
+        )
+        names = [name for e in old.extensions if isinstance(e.value, x509.SubjectAlternativeName) for name in e.value]
+        return self._sign_leaf(builder, names)
 
     def _issue_certificate(
         self,
@@ -151,15 +188,21 @@ class CertificateAuthority:
         alt_names: list[x509.GeneralName],
         lifetime: datetime.timedelta | None = None,
         key: ec.EllipticCurvePrivateKey | None = None,
+        policy: str = "",
     ) -> IssuedCertificate:
         key = key or ec.generate_private_key(ec.SECP256R1())
         subject = _make_subject(self.organization, unit, name)
+        if policy:
+            subject = x509.Name([*subject, x509.NameAttribute(NameOID.TITLE, policy)])
         if self.generation:
             subject = x509.Name([*subject, x509.NameAttribute(NameOID.SERIAL_NUMBER, str(self.generation))])
         not_before = self.issued.certificate.not_valid_before_utc  # A lagging clock must accept a renewed one.
         builder = _make_certificate_builder(
             subject, self.issued.certificate.subject, key.public_key(), lifetime or LEAF_LIFETIME, not_before
         )
+        return IssuedCertificate(self._sign_leaf(builder, alt_names), key)
+
+    def _sign_leaf(self, builder: x509.CertificateBuilder, alt_names: list[x509.GeneralName]) -> x509.Certificate:
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         builder = builder.add_extension(_key_usage(is_ca=False), critical=True)
         purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -169,19 +212,90 @@ class CertificateAuthority:
         builder = builder.add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
         aki = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.issued.key.public_key())
         builder = builder.add_extension(aki, critical=False)
-        return IssuedCertificate(builder.sign(self.issued.key, hashes.SHA256()), key)
+        return builder.sign(self.issued.key, hashes.SHA256())
 
 
 def read_certificate(path: Path) -> x509.Certificate:
-    """Read a certificate from a PEM file. Raises :class:`ConfigRefused`, naming the file."""
+    """Read the first certificate of a PEM file. Raises :class:`ConfigRefused`, naming the file."""
+    return read_certificates(path)[0]
+
+
+def read_certificates(path: Path) -> list[x509.Certificate]:
+    """Read all certificates of a PEM file. Raises :class:`ConfigRefused`, naming the file."""
     try:
-        return x509.load_pem_x509_certificate(path.read_bytes())
+        return x509.load_pem_x509_certificates(path.read_bytes())
     except OSError as error:
         raise ConfigRefused(f"{path}: {error.strerror}") from None
     except ValueError:
         raise ConfigRefused(
             msg("pki.invalid_certificate", "{path}: not a certificate in PEM format", path=path)
         ) from None
+
+
+def to_pem(*certificates: x509.Certificate) -> bytes:
+    return b"".join(certificate.public_bytes(serialization.Encoding.PEM) for certificate in certificates)
+
+
+def parse_certificate(pem: str) -> x509.Certificate:
+    """Return the certificate in a PEM text. Raises ``ValueError``."""
+    return x509.load_pem_x509_certificate(pem.encode())
+
+
+def parse_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    """Return the private key in a PEM text. Raises ``ValueError``."""
+    if not isinstance(key := serialization.load_pem_private_key(pem, None), ec.EllipticCurvePrivateKey):
+        raise ValueError("not an EC key")
+    return key
+
+
+def parse_public_key(pem: str) -> ec.EllipticCurvePublicKey:
+    """Return the public key in a PEM text. Raises ``ValueError``."""
+    if not isinstance(key := serialization.load_pem_public_key(pem.encode()), ec.EllipticCurvePublicKey):
+        raise ValueError("not an EC key")
+    return key
+
+
+def create_key_pair() -> tuple[bytes, str]:
+    """Return a new private key and its public key, in PEM format."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    public = key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return _key_to_pem(key), public.decode()
+
+
+def sign_text(key: ec.EllipticCurvePrivateKey, text: str) -> str:
+    return key.sign(_PROOF_PREFIX + text.encode(), ec.ECDSA(hashes.SHA256())).hex()
+
+
+def is_signed_by(certificate: x509.Certificate, text: str, signature: str) -> bool:
+    """Return whether :func:`sign_text` has made the signature with the key of this certificate."""
+    with suppress(InvalidSignature, ValueError):
+        if isinstance(key := certificate.public_key(), ec.EllipticCurvePublicKey):
+            key.verify(bytes.fromhex(signature), _PROOF_PREFIX + text.encode(), ec.ECDSA(hashes.SHA256()))
+            return True
+    return False
+
+
+def is_issued_by(certificate: x509.Certificate, *authorities: x509.Certificate) -> bool:
+    """Return whether one of the CAs has signed the certificate. Validity periods are not checked."""
+    for ca in authorities:
+        with suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
+            certificate.verify_directly_issued_by(ca)
+            return True
+    return False
+
+
+def is_due(certificate: x509.Certificate) -> bool:
+    """Return whether it is time to renew the certificate."""
+    return certificate.not_valid_after_utc.timestamp() - time.time() < RENEWAL_SECONDS
+
+
+def lifetime_policy(certificate: x509.Certificate) -> str:
+    """Return ``RENEWING``, ``FIXED`` or ""."""
+    return _subject_attribute(certificate, NameOID.TITLE)
+
+
+def key_generation_of(certificate: x509.Certificate) -> int:
+    return key_generation.parse(_subject_attribute(certificate, NameOID.SERIAL_NUMBER))
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
@@ -223,10 +337,9 @@ def _make_certificate_builder(
     key: ec.EllipticCurvePublicKey,
     lifetime: datetime.timedelta,
     not_before: datetime.datetime | None = None,
+    not_after: datetime.datetime | None = None,
 ) -> x509.CertificateBuilder:
-    earliest = datetime.datetime.fromtimestamp(_current_time_lower_bound(), datetime.UTC)
-    # A lagging clock would shorten the lifetime.
-    now = max(datetime.datetime.now(datetime.UTC), earliest).replace(microsecond=0)
+    now = _now()
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -234,7 +347,31 @@ def _make_certificate_builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(not_before or now - _BACKDATE)
-        .not_valid_after(now + lifetime)
+        .not_valid_after(not_after or now + lifetime)
+    )
+
+
+def _now() -> datetime.datetime:
+    # A lagging clock would shorten the lifetime.
+    return datetime.datetime.fromtimestamp(int(max(time.time(), _current_time_lower_bound())), datetime.UTC)
+
+
+def _self_sign(
+    name: x509.Name, key: ec.EllipticCurvePrivateKey, previous: x509.Certificate | None = None
+) -> x509.Certificate:
+    """Return a CA certificate. Whatever the clock says, it is valid whenever ``previous`` is."""
+    not_before = previous.not_valid_before_utc if previous else None
+    not_after = max(previous.not_valid_after_utc, _now() + CA_LIFETIME) if previous else None
+    builder = _make_certificate_builder(name, name, key.public_key(), CA_LIFETIME, not_before, not_after)
+    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+    builder = builder.add_extension(_key_usage(is_ca=True), critical=True)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    return builder.sign(key, hashes.SHA256())
+
+
+def _key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
 
 

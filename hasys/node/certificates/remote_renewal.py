@@ -1,4 +1,4 @@
-"""Renew the certificate of a member that does not have the CA key, such as a witness.
+"""Renew the certificate of a member whose version has no certificate channel, or for a command of such a version.
 
 Only certificates cross the network, as the arguments and the output of operations. The member therefore keeps its
 private key.

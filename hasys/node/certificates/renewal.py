@@ -1,7 +1,6 @@
 """Automatic renewal of a member's own certificate.
 
-If the CA directory is next to the member's directory, where ``hasys init`` puts it, the member renews its certificate.
-Otherwise it warns for weeks that an administrator must do so.
+If no server renews it in time, the member warns for weeks that an administrator must do so.
 
 The watching process only reads the clock and small files. The work itself runs as a separate command,
 ``hasys cert keep``, so that no long-running process has to load the cryptography library.
@@ -22,10 +21,19 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.model.errors import ConfigRefused
+from hasys.model.certificate_names import FIXED
+from hasys.model.errors import ConfigRefused, HasysError
 from hasys.util import commands
-from hasys.util.certificate_validity import Validity, read_validity
-from hasys.util.files import replace_file
+from hasys.util.certificate_validity import (
+    LIFETIME_POLICY,
+    Validity,
+    is_same_cluster,
+    read_attribute,
+    read_subjects,
+    read_validity,
+)
+from hasys.util.credentials import Credentials
+from hasys.util.files import lock_directory, replace_file
 
 SECONDS_PER_DAY = 86_400.0
 WARNING_DAYS = (60, 30, 14, 7, 3, 2, 1, 0)
@@ -34,7 +42,11 @@ CHECK_INTERVAL_SECONDS = 5.0
 """Interval between two checks. The clock is polled because it can be changed at any time."""
 COMMAND_TIMEOUT_SECONDS = 900.0
 RETRY_SECONDS = 60.0
-"""Delay after a failed attempt, for example because there was no leader or the disk was full."""
+"""The longest delay between two attempts if the certificate has expired or a report is due."""
+REPLACEMENT_SECONDS = 900.0
+"""The time for which a member that trusts two CAs leaves its files to the command that replaces the CA."""
+MAX_RETRY_SECONDS = 6 * 3600.0
+"""The longest delay otherwise. A cluster whose CA key is kept elsewhere fails every attempt for months."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +75,8 @@ def expiry_warning_stage(expires_at: float, now: float) -> int:
     return sum(expires_at - now <= days * SECONDS_PER_DAY for days in WARNING_DAYS)
 
 
-def is_renewal_or_report_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
-    """Return whether it is time to renew the member's certificate or to report its expiry to the cluster.
+def is_report_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
+    """Return whether it is time to report the expiry or the renewal of the member's certificate to the cluster.
 
     Nothing is due while the clock is before the start of the validity period, because such a clock is wrong.
     """
@@ -79,6 +91,35 @@ def find_local_ca(config: NodeConfig) -> Path | None:
     """Return the CA directory if this machine has the CA key, and None otherwise."""
     directory = config.path.parent.parent / "ca"
     return directory if (directory / "ca.key").is_file() else None
+
+
+def member_credentials(config: NodeConfig) -> dict[str, Credentials]:
+    """Return the member's files, and those of its administrator if this machine has them, by kind."""
+    client = Credentials.in_directory(config.path.parent.parent / "client", "client")
+    has_client = os.access(client.key, os.R_OK) and all(
+        is_same_cluster(config.ca, file) for file in (client.ca, client.certificate)
+    )
+    return {
+        "node": Credentials(config.ca, config.certificate, config.key),
+        **({"client": client} if has_client else {}),
+    }
+
+
+def is_renewal_due(config: NodeConfig) -> bool:
+    """Return whether any of the member's certificates should be renewed. Raises ``ConfigRefused``."""
+    return any(
+        files.is_due() and read_attribute(files.certificate, LIFETIME_POLICY) != FIXED
+        for files in member_credentials(config).values()
+    )
+
+
+def finish_interrupted_renewal(config: NodeConfig) -> None:
+    """Make each key match its certificate again after a crash between their renames."""
+    for files in member_credentials(config).values():
+        with suppress(OSError):  # Loading the files reports the problem.
+            if files.is_switching():
+                with lock_directory(files.directory):
+                    files.finish_switch()
 
 
 def read_expiry_report(config: NodeConfig) -> ExpiryReport | None:
@@ -98,31 +139,31 @@ def write_expiry_report(config: NodeConfig, report: ExpiryReport) -> None:
 
 def renew_and_report(
     config: NodeConfig,
-    renew: Callable[[Path, Path, Path, Path], None],
+    renew: Callable[[], None],
     send_report: Callable[[datetime.datetime, int, bool], None],
 ) -> None:
-    """Renew the certificate if that is due and the CA key is available, then report the expiry date.
+    """Renew the certificates if that is due, and then report the expiry date if that is due.
 
-    ``renew`` receives the paths of the certificate, the key, the CA certificate and the CA directory. ``send_report``
-    receives the expiry time, the remaining days, and whether the certificate was renewed. If either callback raises an
-    error, the work remains due.
+    ``send_report`` receives the expiry time, the remaining days, and whether the certificate was renewed. If either
+    callback raises an error, its work remains due.
     """
+    if is_renewal_due(config):
+        if read_expiry_report(config) is None:
+            with suppress(OSError):  # With this record, the renewal is reported even if reporting fails now.
+                write_expiry_report(config, ExpiryReport(effective_validity(config).not_after, 0))
+        try:
+            renew()
+        except HasysError as error:
+            print(f"cannot renew the certificates of {config.name} yet: {error}", file=sys.stderr, flush=True)
     now, report, period = time.time(), read_expiry_report(config), effective_validity(config)
-    can_extend = read_validity(config.ca).not_after > max(now, period.not_after)  # No certificate outlives its CA.
-    if expiry_warning_stage(period.not_after, now) and can_extend and (ca_dir := find_local_ca(config)) is not None:
-        report = ExpiryReport(period.not_after, expiry_warning_stage(period.not_after, now))
-        write_expiry_report(config, report)  # If reporting fails now, the renewal is reported later.
-        renew(config.certificate, config.key, config.ca, ca_dir)
-        client_dir = ca_dir.parent / "client"
-        if (client_dir / "client.crt").is_file():  # It is as old as the member's certificate.
-            renew(client_dir / "client.crt", client_dir / "client.key", client_dir / "ca.crt", ca_dir)
-        period = effective_validity(config)
+    if not is_report_due(period, report, now):
+        return
     expires_at = datetime.datetime.fromtimestamp(period.not_after, datetime.UTC)
     renewed = report is not None and period.not_after > report.ends
     days = math.floor((period.not_after - now) / SECONDS_PER_DAY)
     if not renewed:
         problem = f"expires in {days} days" if days >= 0 else "has expired, and the other members reject it"
-        advice = f"run 'hasys cert renew {config.path.parent} --ca DIR' on the machine that has the CA key"
+        advice = f"run 'hasys cert renew --member {config.name}' on the machine that has the CA key"
         print(
             f"the certificate of {config.name} {problem} ({expires_at:%Y-%m-%d}): {advice}", file=sys.stderr, flush=True
         )
@@ -136,24 +177,46 @@ def _report_path(config: NodeConfig) -> Path:
 
 def start_watcher(config: NodeConfig, command: Sequence[str]) -> None:
     """Start a daemon thread that runs ``command`` whenever a renewal or a report is due."""
+    finish_interrupted_renewal(config)
     threading.Thread(target=_watch_loop, args=(config, command), name="certificate", daemon=True).start()
+    if not config.me.has_store:
+        from hasys.api.join.certificate_channel import ChannelServer
+
+        server = ChannelServer(config)
+        for address in config.me.addresses:
+            threading.Thread(target=server.listen, args=(address,), name="certificate", daemon=True).start()
 
 
 def _watch_loop(config: NodeConfig, command: Sequence[str]) -> None:
+    schedule = RenewalSchedule()
     while True:
         time.sleep(CHECK_INTERVAL_SECONDS)
-        if not run_if_due(config, command):
-            time.sleep(RETRY_SECONDS)
+        schedule.run_if_due(config, command)
 
 
-def run_if_due(config: NodeConfig, command: Sequence[str]) -> bool:
-    """Run ``command`` if a renewal or a report is due. Return False if it ran and failed."""
-    with suppress(ConfigRefused, OSError):
-        if is_renewal_or_report_due(effective_validity(config), read_expiry_report(config), time.time()):
-            try:
+class RenewalSchedule:
+    """Runs one member's command while something is due, with growing pauses."""
+
+    def __init__(self) -> None:
+        self._last_attempt, self._delay = -math.inf, 0.0
+
+    def run_if_due(self, config: NodeConfig, command: Sequence[str]) -> None:
+        with suppress(ConfigRefused, OSError):
+            finish_interrupted_renewal(config)
+            period, now = effective_validity(config), time.time()
+            is_urgent = period.not_after < now or is_report_due(period, read_expiry_report(config), now)
+            if not is_urgent and not is_renewal_due(config):
+                self._delay = 0.0
+            elif time.monotonic() - self._last_attempt >= min(self._delay, RETRY_SECONDS if is_urgent else math.inf):
+                self._attempt(config, command, is_urgent=is_urgent)
+
+    def _attempt(self, config: NodeConfig, command: Sequence[str], *, is_urgent: bool) -> None:
+        if not is_urgent and not self._delay and len(read_subjects(config.ca)) > 1:
+            self._delay = REPLACEMENT_SECONDS
+        else:
+            with suppress(commands.CommandError):  # The command has logged its error.
                 commands.run(
                     command, timeout=COMMAND_TIMEOUT_SECONDS, capture=False, merge_stderr=True, environment=os.environ
                 )
-            except commands.CommandError:
-                return False
-    return True
+            self._delay = min(MAX_RETRY_SECONDS, max(CHECK_INTERVAL_SECONDS, 2 * self._delay))
+        self._last_attempt = time.monotonic()

@@ -96,7 +96,7 @@ def write_client_dir(
 ) -> None:
     """Create a directory with client.yaml and the certificates and key that the file refers to."""
     directory.mkdir(mode=0o755, exist_ok=True)
-    create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "ca.crt", authority.trusted_pem, PUBLIC_MODE)
     create_and_sync_file(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
     create_and_sync_file(directory / "client.key", issued.key_pem)
     settings = {
@@ -117,7 +117,7 @@ def write_member_dir(
     """Create a member's directory with its node.yaml, a new certificate and its lease secrets."""
     directory.mkdir(mode=0o755)
     issued = authority.issue_node_certificate(member.name, member.addresses)
-    create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "ca.crt", authority.trusted_pem, PUBLIC_MODE)
     create_and_sync_file(directory / "node.crt", issued.certificate_pem, PUBLIC_MODE)
     create_and_sync_file(directory / "node.key", issued.key_pem)
     create_and_sync_file(directory / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")

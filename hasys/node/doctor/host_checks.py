@@ -515,7 +515,7 @@ def check_node_addresses_present(config: NodeConfig) -> Finding:
 
 def check_ports_available(config: NodeConfig) -> Finding:
     """Check that the API and Raft ports are free or are used by this node itself."""
-    if RoleLock(config.run_dir, "store").is_held():
+    if RoleLock(config.run_dir, "store" if config.me.has_store else "agent").is_held():
         return Finding(GOOD, "ports", msg("doctor.ports_used_by_node", "in use by this running node"))
     in_use = [
         endpoint(address, port)

@@ -20,6 +20,7 @@ from hasys.linux import syscalls
 from hasys.model.certificate_names import server_admin_name
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.node.certificates.ca_directory import CaDirectory
 from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.creation.cluster_directory import write_client_dir
 from hasys.node.creation.init_validation import api_endpoints
@@ -101,6 +102,8 @@ def _prepare_member_dir(cluster_dir: Path, name: str, ca_dir: Path) -> None:
             )
         )
     config = load(cluster_dir / name)
+    if (ca_dir / "ca.key").exists():
+        CaDirectory(ca_dir).refresh_undelivered(cluster_dir / name)
     client_dir = cluster_dir / name / "client"
     if client_dir.exists() or not config.me.is_administration_server or not (ca_dir / "ca.key").exists():
         return

@@ -133,7 +133,8 @@ def execute_replacement(plan: ReplacementPlan) -> None:
         remove_member_dir(new.out, new.member.name)  # No token may deliver keys that are about to be revoked.
     request = Replacement(new.member, read_key_generation(config.certificate) + 1, plan.groups_at_risk)
     request.write(config)
-    _reissue_certificate(config, CertificateAuthority.load(new.ca_dir).for_generation(request.generation))
+    with lock_directory(config.certificate.parent):  # A renewal must not change the key meanwhile.
+        _reissue_certificate(config, CertificateAuthority.load(new.ca_dir).for_generation(request.generation))
     _write_peer_addresses(config, plan.lost, new.member)
     _restart_store(config)
     _wait(lambda: _is_log_prepared(config, request), config, "store")

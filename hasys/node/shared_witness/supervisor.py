@@ -119,6 +119,7 @@ class Cluster:
         self.pool = pool
         """The pool in which the store starts next."""
         self.running_in: Pool | None = None
+        self.renewals = renewal.RenewalSchedule()
         self.config: NodeConfig | None = None
         """The configuration with which the store was last started."""
         self.status = ClusterStatus(name)
@@ -192,6 +193,7 @@ class Cluster:
             raise Refused(reason)
         if self.config is None and not filter_local_addresses(config.me.addresses):
             raise Refused(describe_wrong_machine(config))
+        renewal.finish_interrupted_renewal(config)
         files = (config.data_dir / name for name in ("snapshot", "journal"))
         return config, sum(file.stat().st_size for file in files if file.is_file())
 
@@ -347,8 +349,9 @@ class Supervisor:
         """Renew each member's certificate or report its expiry, as the process of a separate witness does."""
         while True:
             await asyncio.sleep(renewal.RETRY_SECONDS)
-            for config in [cluster.config for cluster in self._clusters.values() if cluster.config is not None]:
-                await asyncio.to_thread(renewal.run_if_due, config, hasys_command(config, "cert", "keep"))
+            for cluster in list(self._clusters.values()):
+                if (config := cluster.config) is not None:
+                    await asyncio.to_thread(cluster.renewals.run_if_due, config, hasys_command(config, "cert", "keep"))
 
 
 def is_hung(missed_reports: float, missed_by_neighbors: Iterable[float]) -> bool:

@@ -85,7 +85,9 @@ class EtcdEngine:
         self._keys_deleted = False
         self._progress = asyncio.Event()
         """Set and then replaced whenever an entry is applied or the leader changes."""
-        self._peers = PeerMonitor(config, callbacks.get_report, self._on_change, callbacks.on_report)
+        self._peers = PeerMonitor(
+            config, callbacks.get_report, self._on_change, callbacks.on_report, callbacks.get_all_members
+        )
         self.membership = EtcdMembership(config.name, config.store_members)
         self._on_members: Listeners[[]] = Listeners()
         self._election.is_unreachable = lambda name: name not in self.live_voters()

@@ -65,8 +65,9 @@ class PeerMonitor:
         get_report: Callable[[], bytes],
         on_change: Callable[[], None],
         on_report: Callable[[bytes], None] = lambda report: None,
+        get_all_members: Callable[[], Sequence[Member]] = tuple,
     ) -> None:
-        self._on_report = on_report
+        self._on_report, self._get_all_members = on_report, get_all_members
         self._config, self._get_report, self._on_change = config, get_report, on_change
         self._members = config.store_members
         self.transport: Transport | None = None
@@ -97,6 +98,7 @@ class PeerMonitor:
             on_peer_closed=lambda peer: None,
             on_failure=on_failure,
             on_paths_change=self._on_change,
+            get_all_members=self._get_all_members,
             get_allowed_silence=lambda: get_timing().leader_fallback,
         )
         self.transport = transport = Transport(self._config, contexts, callbacks)

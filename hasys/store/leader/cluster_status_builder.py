@@ -447,7 +447,8 @@ def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
     return msg(
         "node_status.certificate_expiring",
-        "{en_phrase} expires on {date}; renew it with 'hasys cert renew'",
+        "{en_phrase} expires on {date} and was not renewed automatically; run 'hasys cert renew --member NODE' on a "
+        "server that has the CA key",
         en_phrase=compat.CERTIFICATE,
         date=day,
     )

@@ -57,6 +57,8 @@ _VALIDITY_ERRORS = {
     ),
 }
 """X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED; see X509_STORE_CTX_get_error(3)."""
+_UNKNOWN_CA_ERRORS = (19, 20)
+"""X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY."""
 _EXPIRED_ALERT = "SSLV3_ALERT_CERTIFICATE_EXPIRED"
 _LENGTH = struct.Struct(">I")
 _M = TypeVar("_M", pb.Hello, pb.Message, pb.Refusal)
@@ -181,7 +183,7 @@ class TlsContexts:
 
 
 def certificate_validity_advice(error: Exception | None) -> str:
-    """Return advice if a connection failed because of a certificate's validity period, or "" otherwise.
+    """Return advice if a connection failed because of a certificate's validity period or CA, or "" otherwise.
 
     The error does not show whether the certificate or a clock is wrong.
     """
@@ -190,6 +192,12 @@ def certificate_validity_advice(error: Exception | None) -> str:
             "store_transport.validity_advice",
             "{cause}; renew the certificate, or correct the clock that is wrong",
             cause=_VALIDITY_ERRORS[error.verify_code],
+        )
+    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _UNKNOWN_CA_ERRORS:
+        return msg(
+            "store_transport.other_ca",
+            "the peer's certificate is from another CA; if a member was off while the CA was replaced, run "
+            "'hasys cert renew --member NODE' on the server that replaced it",
         )
     if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
         return msg(

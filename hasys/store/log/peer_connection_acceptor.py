@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Set
 from weakref import WeakSet
 
+from hasys.api.join.certificate_channel import SERVER_NAME
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.portable import sockets
@@ -25,6 +26,7 @@ MAX_HANDSHAKES = 64
 REFUSAL_LOG_SECONDS = 1.0
 """Minimum interval between log messages about refused connections. Every refusal is still counted."""
 BACKLOG = 64
+_PEEK_BYTES = 2048
 ACCEPT_RETRY_SECONDS = 1.0
 """Delay before accepting again after the system ran out of file descriptors or memory."""
 
@@ -41,14 +43,17 @@ class ConnectionAcceptor:
         tls: TlsContexts,
         new_receiver: Callable[[], Receiver],
         spawn: Callable[[Coroutine[object, object, None]], object],
+        on_certificate_channel: Callable[[socket.socket, str], None] = lambda connection, source: connection.close(),
     ) -> None:
         """``new_receiver`` creates the protocol for one connection.
 
-        ``spawn`` starts a task that ends with its owner.
+        ``spawn`` starts a task that ends with its owner. ``on_certificate_channel`` takes over the connections of
+        :mod:`hasys.api.join.certificate_channel`.
         """
         self._tls = tls
         self._new_receiver = new_receiver
         self._spawn = spawn
+        self._on_certificate_channel = on_certificate_channel
         self._sockets: list[socket.socket] = []
         self._unclaimed: set[socket.socket] = set()
         """Accepted sockets that no transport owns yet. Their tasks can be cancelled before they start."""
@@ -141,10 +146,15 @@ class ConnectionAcceptor:
     async def _handshake(self, connection: socket.socket, source: str) -> None:
         loop = asyncio.get_running_loop()
         try:
-            self._unclaimed.discard(connection)  # the transport is now responsible for closing it
+            self._unclaimed.discard(connection)  # this task is now responsible for closing it
+            if SERVER_NAME.encode() in await _peek_hello(connection):
+                self._on_certificate_channel(connection, source)
+                return
             transport, _ = await loop.connect_accepted_socket(asyncio.Protocol, connection)
             self._connections.add(transport)
             await self._start_tls(transport, source)
+        except OSError as e:
+            self.record_refusal(source, e)
         finally:
             self._handshakes[source] -= 1
             self._handshakes += Counter()  # drop sources whose count is zero
@@ -172,6 +182,26 @@ class ConnectionAcceptor:
             return
         self._last_logged_at = now
         log.warning("connection from %s refused: %s (%d so far)", source, _describe_error(error), self.refusals)
+
+
+async def _peek_hello(connection: socket.socket) -> bytes:
+    """Return the first bytes without consuming them. The server name is near the start of a ClientHello.
+
+    On any error, including a timeout, the connection is closed.
+    """
+    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    try:
+        connection.setblocking(False)
+        loop.add_reader(connection, readable.set)
+        try:
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT_SECONDS):
+                await readable.wait()
+        finally:
+            loop.remove_reader(connection)
+        return connection.recv(_PEEK_BYTES, socket.MSG_PEEK)
+    except BaseException:
+        connection.close()
+        raise
 
 
 def _describe_error(error: Exception) -> str:

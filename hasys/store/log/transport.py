@@ -12,10 +12,11 @@ import logging
 import secrets
 import socket
 import ssl
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from hasys.api.join.certificate_channel import ChannelServer
 from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
 from hasys.model import key_generation
@@ -68,6 +69,8 @@ class TransportCallbacks:
     """Returns whether there is a leader that may let groups run."""
     on_other_generation: Callable[[str, pb.Hello], None] = lambda peer, hello: None
     """Called when a peer's log belongs to another cluster generation."""
+    get_all_members: Callable[[], Sequence[Member]] = tuple
+    """Returns all members, including those without a store. It is called from other threads."""
     get_allowed_silence: Callable[[], float] = lambda: 0.0
     """Returns the seconds for which the cluster's timing lets a peer be silent. No path is dialed again earlier."""
 
@@ -86,7 +89,10 @@ class Transport:
         self._stopping = False
         self.rejected_by: frozenset[str] = frozenset()
         """The peers that say that this member is no longer a member."""
-        self._acceptor = ConnectionAcceptor(contexts, lambda: connections.Receiver(self), self._spawn)
+        certificates = ChannelServer(config, callbacks.get_all_members)
+        self._acceptor = ConnectionAcceptor(
+            contexts, lambda: connections.Receiver(self), self._spawn, certificates.accept
+        )
 
     # ------------------------------------------------------------ lifecycle
     async def start(self, shared_ports: SharedPorts | None = None) -> None:

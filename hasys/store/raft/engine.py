@@ -362,6 +362,7 @@ class RaftEngine:
                 get_survivor_term=lambda peer: core.membership.survivor_term_for(core.name, peer),
                 is_serving=core.competitors.is_serving,
                 on_other_generation=self._on_other_generation,
+                get_all_members=self._callbacks.get_all_members,
                 get_allowed_silence=lambda: self._timing.leader_fallback,
             ),
         )

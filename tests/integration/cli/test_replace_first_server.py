@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import re
 import shutil
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from click.testing import Result
 
 from hasys.api.client import Client, load_context
 from hasys.api.schema.errors import Denied
@@ -23,67 +19,14 @@ from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.groups import GROUP
 from tests.support.cli.join_servers import join_server_pids
-from tests.support.cli.real_cluster import RealCluster
+from tests.support.cli.machines import Machines, machines
 from tests.support.fork_server import shared_fork_server
 from tests.support.messages import has_message, pattern
 from tests.support.ports import free_port
 
-__all__ = ["join_server_pids"]
+__all__ = ["join_server_pids", "machines"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("join_server_pids")]
-
-
-class Machines:
-    """The first server n1, and machines that join it with tokens. Commands run on n1 until ``use`` selects another."""
-
-    def __init__(self, hasys: Run, root: Path) -> None:
-        self.hasys, self.root = hasys, root
-        self.cluster = cluster = RealCluster(hasys, root / "n1")
-        members = [f"--{'witness' if n == 'w' else 'node'}={n}={cluster.address(n)}" for n in ("n1", "n2", "w")]
-        cluster.run_ok("init", "--cluster", "real", *members, "--out", cluster.directory)
-        cluster.start(["n1"])
-        cluster.wait_until(lambda: cluster.run("status").exit_code != 3, "n1 responds")
-
-    def use(self, name: str) -> None:
-        self.cluster.directory = self.root / name
-
-    def join(self, name: str, output: str, *options: str) -> Result:
-        """Join a machine with the token that ``output`` has for it, and start its store."""
-        result = self.hasys(
-            "join", re.findall(rf"on {name}: +hasys join (\S+)", output)[-1], "--home", self.root / name, *options
-        )
-        assert result.exit_code == 0, result.output
-        with self.config(name).open("a") as settings:
-            settings.write(f"runDir: {self.root / name / name / 'run'}\n")
-        self.cluster.processes[name] = shared_fork_server().start_store(self.config(name), self.root / f"{name}.log")
-        return result
-
-    def form(self, *n2_options: str) -> None:
-        tokens = self.cluster.run_ok("invite", "n2", "w", "--door-port", free_port())
-        self.join("n2", tokens, *n2_options)
-        self.join("w", tokens)
-        for name in ("n2", "w"):
-            self.cluster.wait_until_voter(name)
-
-    def config(self, name: str) -> Path:
-        return self.root / name / name / "node.yaml"
-
-    def has_ca(self, name: str) -> bool:
-        return (self.root / name / "ca" / "ca.key").exists()
-
-    def servers(self, name: str) -> set[str]:
-        return {server.partition(":")[0] for server in load_context(self.root / name / "client").servers}
-
-    def ca_finding(self, name: str) -> tuple[str, str]:
-        findings = json.loads(self.hasys("doctor", "--config", self.config(name), "-o", "json").stdout)
-        return next((f["state"], f["found"]) for f in findings if f["check"] == "CA key")
-
-
-@pytest.fixture
-def machines(hasys: Run, tmp_path: Path) -> Iterator[Machines]:
-    created = Machines(hasys, tmp_path)
-    yield created
-    created.cluster.close()
 
 
 def test_second_server_replaces_the_dead_first_server_after_a_mistyped_address(machines: Machines) -> None:
@@ -108,12 +51,22 @@ def test_second_server_replaces_the_dead_first_server_after_a_mistyped_address(m
     cluster.wait_until(lambda: cluster.run(*command, cluster.address("n4")).exit_code == 0, "a second run succeeds")
 
 
-def test_first_server_renews_its_own_certificate_and_that_of_the_witness(machines: Machines) -> None:
+@pytest.mark.parametrize("has_channel", [True, False], ids=["current", "earlier-version"])
+def test_first_server_renews_its_own_certificate_and_that_of_the_witness(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch, has_channel: bool
+) -> None:
     machines.form()
+    if not has_channel:  # The witness then treats the connection as one for consensus, as earlier versions do.
+        monkeypatch.setattr("hasys.api.join.certificate_channel.SERVER_NAME", "unknown.hasys")
     files = [machines.config(name).with_name(file) for name in ("n1", "w") for file in ("node.crt", "node.key")]
     before = [file.read_bytes() for file in files]
     machines.cluster.run_ok("cert", "renew", "--member", "w", "--member", "n1")
-    assert [file.read_bytes() != old for file, old in zip(files, before, strict=True)] == [True, True, True, False]
+    assert [file.read_bytes() != old for file, old in zip(files, before, strict=True)] == [
+        True,
+        True,
+        True,
+        has_channel,
+    ]
     machines.cluster.kill("w", "n2")
     machines.cluster.processes["w"] = shared_fork_server().start_store(machines.config("w"), machines.root / "w.log")
     machines.cluster.wait_until_voter("w")

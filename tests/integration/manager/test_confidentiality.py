@@ -135,6 +135,7 @@ def cluster_calls() -> Iterator[tuple[str, dict[str, Any], list[Any]]]:
     yield "Nodes/TryMonitor", {"group": OWN}, [filled(api.TryMonitorResponse, own)]
     yield "Nodes/ListOcfAgents", node, [filled(api.ListOcfAgentsResponse, shared)]
     yield "Nodes/DescribeOcfAgent", node, [filled(api.DescribeOcfAgentResponse, own)]
+    yield "Nodes/RenewCertificate", {}, [filled(api.RenewCertificateResponse, own)]
     yield "Maintenance/ListMembers", {}, [filled(api.ListMembersResponse, shared)]
     # The service itself selects the tasks. See test_demoted_administrator_no_longer_reads_own_tasks.
     yield "Tasks/Submit", {"await_approval": True}, [filled(api.Task, own)]

@@ -19,10 +19,11 @@ from hasys.node.certificates.renewal import (
     SECONDS_PER_DAY,
     ExpiryReport,
     expiry_warning_stage,
-    is_renewal_or_report_due,
+    is_report_due,
     read_expiry_report,
     renew_and_report,
 )
+from hasys.node.certificates.self_renewal import renew_own_certificates
 from hasys.util.certificate_validity import Validity
 from tests.support.cli.fixtures import Run
 
@@ -49,7 +50,7 @@ def test_warning_stage_rises_as_expiry_approaches(days_left: float, stage: int) 
 def test_each_warning_stage_and_each_renewal_is_reported_once(
     last_report: ExpiryReport | None, day: float, expected: bool
 ) -> None:
-    assert is_renewal_or_report_due(VALID, last_report, day * SECONDS_PER_DAY) == expected
+    assert is_report_due(VALID, last_report, day * SECONDS_PER_DAY) == expected
 
 
 @pytest.fixture
@@ -75,47 +76,58 @@ def advance_days(monkeypatch: pytest.MonkeyPatch, days: float) -> None:
     monkeypatch.setattr("time.time", lambda: now)
 
 
-def make_renewer(config: NodeConfig, hasys: Run) -> Callable[..., None]:
-    def renew(_certificate: Path, _key: Path, _authority: Path, ca: Path) -> None:
-        assert hasys("cert", "renew", str(config.path.parent), "--ca", str(ca)).exit_code == 0
-
-    return renew
+def make_renewer(config: NodeConfig) -> Callable[[], None]:
+    return lambda: renew_own_certificates(config, lambda: config.members)
 
 
 def test_member_renews_itself_when_ca_is_next_to_its_directory(
-    config: NodeConfig, hasys: Run, monkeypatch: pytest.MonkeyPatch
+    config: NodeConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     recorder = ReportRecorder()
     advance_days(monkeypatch, 700)
-    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
-    renew_and_report(config, make_renewer(config, hasys), recorder)
+    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(days=731, hours=-1))
+    renew_and_report(config, make_renewer(config), recorder)
     assert recorder.reports == [(730, True)]
-    assert not is_renewal_or_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
+    assert not is_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
 
 
-def test_member_only_warns_when_ca_is_absent(config: NodeConfig, hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_member_only_warns_when_ca_is_absent(config: NodeConfig, monkeypatch: pytest.MonkeyPatch) -> None:
     recorder = ReportRecorder()
     shutil.rmtree(config.path.parent.parent / "ca")
     advance_days(monkeypatch, 701)
-    renew_and_report(config, make_renewer(config, hasys), recorder)
+    renew_and_report(config, make_renewer(config), recorder)
     assert recorder.reports == [(29, False)]
-    assert not is_renewal_or_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
-    assert is_renewal_or_report_due(
+    assert not is_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
+    assert is_report_due(
         renewal.effective_validity(config), read_expiry_report(config), time.time() + 20 * SECONDS_PER_DAY
     )
 
 
 def test_renewal_is_reported_later_when_cluster_is_unreachable(
-    config: NodeConfig, hasys: Run, monkeypatch: pytest.MonkeyPatch
+    config: NodeConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unreachable(*_: object) -> None:
         raise Unavailable("no server reached")
 
     advance_days(monkeypatch, 700)
-    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
+    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(days=731, hours=-1))
     with pytest.raises(Unavailable):
-        renew_and_report(config, make_renewer(config, hasys), unreachable)
-    assert is_renewal_or_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
+        renew_and_report(config, make_renewer(config), unreachable)
+    assert is_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
     recorder = ReportRecorder()
-    renew_and_report(config, make_renewer(config, hasys), recorder)
+    renew_and_report(config, make_renewer(config), recorder)
     assert recorder.reports == [(730, True)]
+
+
+@pytest.mark.parametrize(("day", "attempts"), [(300, 0), (400, 10), (800, 63)], ids=["early", "due", "expired"])
+def test_failed_attempts_become_rare_unless_the_certificate_has_expired(
+    config: NodeConfig, monkeypatch: pytest.MonkeyPatch, day: int, attempts: int
+) -> None:
+    runs, schedule = [], renewal.RenewalSchedule()
+    advance_days(monkeypatch, day)
+    monkeypatch.setattr(renewal.commands, "run", lambda command, **_: runs.append(command))
+    for second in range(0, 3600, 5):
+        with monkeypatch.context() as patch:
+            patch.setattr("time.monotonic", lambda second=second: second)
+            schedule.run_if_due(config, ["keep"])
+    assert len(runs) == attempts

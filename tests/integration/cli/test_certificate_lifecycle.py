@@ -1,0 +1,166 @@
+"""Tests of renewals and of a CA replacement with real stores, clients and a web manager's connection."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from hasys.api.client import Client, load_context
+from hasys.api.client.certificate_renewal import renew_certificate
+from hasys.api.join.certificate_channel import REISSUE
+from hasys.api.schema.errors import Denied
+from hasys.api.schema.user_roles import Role
+from hasys.config import Member
+from hasys.manager.cluster_registry import WatchedCluster
+from hasys.model.errors import Refused
+from hasys.node.certificates import pki
+from hasys.node.certificates.issuer import Issuer, Outcome
+from hasys.node.creation.cluster_directory import write_client_dir
+from hasys.workflows.manager_enrollment import manager_object
+from tests.support.aged_certificates import days_left, set_days_left
+from tests.support.cli.join_servers import join_server_pids
+from tests.support.cli.machines import Machines, machines
+from tests.support.fork_server import shared_fork_server
+from tests.support.messages import has_message, pattern
+
+__all__ = ["join_server_pids", "machines"]
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("join_server_pids")]
+
+
+@pytest.fixture(autouse=True)
+def _time_for_a_second_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.support.cli.real_cluster.TIMEOUT_SECONDS", 120.0)
+
+
+def start(machines: Machines, *names: str) -> None:
+    for name in names:
+        log = machines.cluster.directory / f"{name}.log"
+        machines.cluster.processes[name] = shared_fork_server().start_store(machines.config(name), log)
+
+
+def issue(machines: Machines, name: str, *options: str) -> Path:
+    out = machines.root / name
+    machines.cluster.run_ok("cert", "issue", name, *options, "--ca", machines.root / "n1/ca", "--out", out)
+    return out
+
+
+def has_access(machines: Machines, directory: Path) -> bool:
+    return machines.hasys("--context", directory, "member", "list").exit_code == 0
+
+
+def test_cluster_whose_certificates_expired_while_it_was_off_returns_by_itself(machines: Machines) -> None:
+    cluster = machines.cluster
+    machines.form("--no-ca")
+    cluster.kill("n1", "n2", "w")
+    set_days_left(machines.root / "n1/ca", -1, *machines.root.glob("*/*/*.crt"))
+    start(machines, "n1", "n2", "w")
+    cluster.wait_until(lambda: days_left(machines.root / "n2/client/client.crt") == 731, "n2 is renewed")
+    cluster.wait_until(lambda: days_left(machines.root / "w/w/node.crt") == 731, "w is renewed")
+    for name in ("n1", "n2", "w"):
+        cluster.wait_until_voter(name)
+    cluster.wait_until(lambda: cluster.run("events").stdout.count("CertificateRenewed") >= 3, "all have reported")
+
+
+def test_only_clients_that_have_access_and_were_issued_to_renew_are_renewed(machines: Machines) -> None:
+    machines.form()
+    access = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {role: Viewer, person: kim}\n"
+    machines.cluster.run_ok("apply", "-f", "-", text=access)
+    renewing = [issue(machines, "script"), issue(machines, "kim", "--person")]
+    guest, copy = (
+        issue(machines, "guest", "--days", "30"),
+        shutil.copytree(machines.root / "n1/client", machines.root / "c"),
+    )
+    ending = [guest, copy, issue(machines, "left", "--person")]
+    assert days_left(guest / "client.crt") == 30
+    set_days_left(machines.root / "n1/ca", 30, *(directory / "client.crt" for directory in renewing + ending))
+    for directory in renewing:
+        subject = pki.read_certificate(directory / "client.crt").subject
+        assert has_access(machines, directory)
+        assert (days_left(directory / "client.crt"), pki.read_certificate(directory / "client.crt").subject) == (
+            731,
+            subject,
+        )
+        assert has_access(machines, directory)
+    for directory, code in zip(
+        ending, ["certificate_renewal.not_renewable"] * 2 + ["authorization.no_access"], strict=True
+    ):
+        with pytest.raises(Refused, match=pattern(code)):
+            asyncio.run(renew_certificate(load_context(directory)))
+    assert has_message(machines.cluster.run_refused("cert", "renew", guest), "cli_cert.fixed_lifetime")
+
+
+def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients(machines: Machines) -> None:
+    cluster, office = machines.cluster, machines.root / "office"
+    machines.form()
+    guest, authority = issue(machines, "guest", "--days", "30"), pki.CertificateAuthority.load(machines.root / "n1/ca")
+    issued = authority.issue_manager_certificate("office")
+    write_client_dir(office, authority, issued, "real", load_context(guest).servers)
+    assert has_message(cluster.run("cert", "renew", "--replace-ca").stderr, "cli_cert.replace_ca_unconfirmed")
+
+    async def replace_while_connected() -> None:
+        async with Client(load_context(guest)) as old, asyncio.TaskGroup() as tasks:
+            await old.apply([manager_object("office", Role.VIEWER, pki.fingerprint(issued.certificate))])
+            manager = tasks.create_task(WatchedCluster(office, time.time, lambda: None, []).follow())
+            command = await asyncio.create_subprocess_exec(
+                sys.executable,
+                "-m",
+                "hasys",
+                "--context",
+                cluster.directory / "client",
+                "cert",
+                "renew",
+                "--replace-ca",
+                "--yes",
+            )
+            finished = tasks.create_task(command.wait())
+            while not finished.done():  # The calls keep the connection open.
+                with suppress(Denied):
+                    await old.members()
+                await asyncio.wait([finished], timeout=1)
+            assert finished.result() == 0
+            with pytest.raises(Denied, match=pattern("authentication.retired_ca")):
+                await old.members()
+            manager.cancel()
+
+    asyncio.run(replace_while_connected())
+    assert (has_access(machines, office), has_access(machines, guest)) == (True, False)
+    cluster.run_ok("cert", "renew", guest)
+    assert (has_access(machines, guest), days_left(guest / "client.crt")) == (True, 30)
+    cluster.run_ok("delete", "manager", "office")
+    assert not has_access(machines, office)
+
+
+def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back(machines: Machines) -> None:
+    cluster, update = machines.cluster, Issuer.update_member
+    machines.form()
+
+    def fail_midway(issuer: Issuer, member: Member, stage: int) -> Outcome:
+        if (member.name, stage) == ("w", REISSUE):
+            raise Refused("interrupted")
+        return update(issuer, member, stage)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Issuer, "update_member", fail_midway)
+        assert "interrupted" in cluster.run_refused("cert", "renew", "--replace-ca", "--yes")
+    cluster.kill("n1", "w")
+    start(machines, "w")
+    machines.use("n2")
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Silent", "n1 is missed")
+    assert "hasys cert renew --replace-ca" in cluster.run("status").output
+    output = cluster.run_ok("cert", "renew", "--replace-ca", "--force")
+    assert has_message(output, "ca_replacement.left_behind", node="n1")
+    assert "--replace-ca" not in cluster.run("status").output
+    start(machines, "n1")
+    cluster.wait_until(
+        lambda: has_message(cluster.run("status", "-o", "json").stdout, "store_transport.other_ca"), "advice"
+    )
+    cluster.run_ok("cert", "renew", "--member", "n1")
+    machines.use("n1")
+    cluster.wait_until_voter("n1")

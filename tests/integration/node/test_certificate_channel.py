@@ -1,0 +1,343 @@
+"""Tests of renewals and CA replacements over real TLS. Each member has its own files, and threads for its processes."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import shutil
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hasys.api.client import load_context
+from hasys.api.join import certificate_channel as channel
+from hasys.config.node_yaml_parser import load
+from hasys.model import cluster_level
+from hasys.model.errors import HasysError, Refused
+from hasys.node.certificates import helper, pki, renewal
+from hasys.node.certificates.ca_directory import CaDirectory
+from hasys.node.certificates.ca_replacement import CaReplacement
+from hasys.node.certificates.issuer import Issuer
+from hasys.node.certificates.self_renewal import renew_own_certificates
+from hasys.portable import files as portable_files
+from hasys.util.credentials import Credentials
+from hasys.util.tls import tls_context
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.chaos.cluster import random_subnet
+from tests.support.aged_certificates import days_left, set_days_left
+from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message, pattern
+
+NAMES = ("n1", "n2", "w")
+
+
+class Members:
+    """The servers n1 and n2, which have the CA key, and the witness w. It also stands in for the API client."""
+
+    def __init__(self, hasys: Run, root: Path) -> None:
+        network, self.root, self.original = random_subnet(), root, root / "original"
+        options = [f"--{'witness' if n == 'w' else 'node'}={n}={network}.{i}" for i, n in enumerate(NAMES, 1)]
+        assert hasys("init", "--cluster", "shop", *options, "--out", self.original).exit_code == 0
+        for name in NAMES:
+            for part in (name,) if name == "w" else (name, "ca", "client"):
+                shutil.copytree(self.original / part, root / name / part)
+        self.configs = {name: load(root / name / name) for name in NAMES}
+        self.listed = {name: config.me for name, config in self.configs.items()}
+        self.ca, self.level = root / "n1" / "ca", cluster_level.CA_REPLACEMENT
+        self.unreachable: set[str] = set()
+        self.silent: set[str] = set()
+        self.absent_state = "Silent"
+        self.managers: list[pb.Object] = []
+        self.listeners = {n: socket.create_server((m.addresses[0], m.raft_port)) for n, m in self.listed.items()}
+        for name in NAMES:
+            threading.Thread(target=self._serve, args=(name,), daemon=True).start()
+
+    def _serve(self, name: str) -> None:
+        server = channel.ChannelServer(self.configs[name], lambda: [*self.listed.values()])
+        with suppress(OSError), self.listeners[name] as listener:
+            while True:
+                connection, source = listener.accept()
+                connection.close() if name in self.unreachable else server.accept(connection, source[0])
+
+    def files(self, name: str) -> Credentials:
+        return Credentials.in_directory(self.root / name / name, "node")
+
+    def renew(self, name: str) -> None:
+        renew_own_certificates(self.configs[name], lambda: self.configs[name].members)
+
+    def replace_ca(self, host: str = "n1", *, force: bool = False) -> str:
+        self.context, lines = load_context(self.root / host / "client"), []
+        issuer = Issuer(CaDirectory(self.root / host / "ca"), is_manual=True)
+        asyncio.run(CaReplacement(self, issuer, lines.append, force=force).run(host))
+        return "\n".join(lines)
+
+    def assert_all_connect(self) -> None:
+        for config, server in itertools.product(self.configs.values(), NAMES):
+            for client in renewal.member_credentials(config).values():
+                assert connects(client, self.files(server)), (client.certificate, server)
+
+    def assert_only_trusted_ca_is_not(self, old: bytes) -> None:
+        (trusted,) = {file.read_bytes() for name in NAMES for file in (self.root / name).glob("*/ca.crt")}
+        assert trusted.count(b"BEGIN") == 1
+        assert trusted != old
+        assert (self.ca / "ca.key").read_bytes() == (self.root / "n2/ca/ca.key").read_bytes()
+        assert [*self.root.glob("*/*/*next*"), *self.root.glob("w/ca")] == []
+
+    async def list(self, kind: str) -> api.ListResponse:
+        cluster = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=self.level)))
+        return api.ListResponse(objects=[cluster] if kind == "Cluster" else self.managers)
+
+    async def members(self) -> api.ListMembersResponse:
+        response = api.ListMembersResponse()
+        for name, member in self.listed.items():
+            state = self.absent_state if name in self.silent else "Follower"
+            response.members.add(
+                name=name,
+                role=member.role,
+                addresses=member.addresses,
+                raft_port=member.raft_port,
+                state=state,
+                copies=member.copies,
+            )
+        return response
+
+    async def status(self) -> api.StatusResponse:
+        return api.StatusResponse()
+
+    async def call(self, *request: object, changes: bool) -> None:
+        """Accept the record of the unfinished command."""
+
+
+def connects(client: Credentials, server: Credentials) -> bool:
+    """Return whether a handshake with all the checks of a consensus connection succeeds."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    dialer = tls_context(client.ca, client.certificate, client.key, server=False).wrap_bio(down, up)
+    acceptor = tls_context(server.ca, server.certificate, server.key, server=True).wrap_bio(up, down, server_side=True)
+    try:
+        for end in (dialer, acceptor, dialer):
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+        acceptor.do_handshake()
+    except ssl.SSLError:
+        return False
+    return True
+
+
+@pytest.fixture
+def members(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Members]:
+    monkeypatch.setattr(channel, "run_helper", helper.respond)
+    created = Members(hasys, tmp_path)
+    yield created
+    for listener in created.listeners.values():
+        listener.shutdown(socket.SHUT_RDWR)
+
+
+@pytest.mark.parametrize("days", [300, -400])
+def test_members_without_the_ca_key_get_new_keys_and_certificates(members: Members, days: int) -> None:
+    shutil.rmtree(members.root / "n2" / "ca")
+    files = [members.files("w").certificate, members.files("n2").certificate, members.root / "n2/client/client.crt"]
+    set_days_left(members.ca, days, *files)
+    before = [pki.read_certificate(file) for file in files]
+    members.renew("w")
+    members.renew("n2")
+    for file, old in zip(files, before, strict=True):
+        new = pki.read_certificate(file)
+        assert (days_left(file), new.subject, [*new.extensions]) == (731, old.subject, [*old.extensions])
+        assert new.public_key() != old.public_key()
+        assert file.with_suffix(".key").stat().st_mode & 0o777 == 0o600
+    members.assert_all_connect()
+
+
+def test_cluster_that_was_off_beyond_the_end_of_its_ca_renews_everything(members: Members) -> None:
+    set_days_left(members.ca, -1, *members.root.glob("*/*/*.crt"))
+    assert not connects(members.files("w"), members.files("n1"))
+    for name in reversed(NAMES):
+        members.renew(name)
+    assert {days_left(members.files(name).ca) for name in NAMES} == {3652}
+    members.assert_all_connect()
+
+
+def test_members_connect_while_only_some_have_the_extended_ca(members: Members) -> None:
+    set_days_left(members.ca, 100, *members.root.glob("*/*/ca.crt"))
+    for name in NAMES:
+        members.renew(name)
+        assert days_left(members.files(name).ca) == 3652
+        members.assert_all_connect()
+
+
+@pytest.mark.parametrize("years", [-40, -5, 5, 40])
+def test_certificates_issued_under_a_wrong_clock_work_under_the_right_one(members: Members, years: int) -> None:
+    wrong = time.time() + years * 365 * 86_400
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("time.time", lambda: wrong)
+        members.renew("n1")
+        members.replace_ca()
+    members.assert_all_connect()
+    assert min(days_left(members.files(name).certificate) for name in NAMES) >= 731
+
+
+def test_expired_member_finds_issuers_that_its_node_yaml_lacks(members: Members) -> None:
+    members.configs["w"] = replace(members.configs["w"], members=(members.listed["w"],))
+    set_days_left(members.ca, -1, members.files("w").certificate)
+    members.renew("w")
+    members.assert_all_connect()
+
+
+def test_ca_directory_of_another_cluster_is_never_changed(members: Members, hasys: Run) -> None:
+    hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", members.root / "other")
+    key = shutil.copytree(members.root / "other/ca", members.root / "w/ca") / "ca.key"
+    before, new = key.read_bytes(), CaDirectory(members.ca).current().create_successor().issued
+    grant = channel.Grant(channel.SIGN, new.certificate_pem.decode(), ca_key=new.key_pem.decode())
+    assert (helper.respond(members.configs["w"], grant).error, key.read_bytes()) == ("", before)
+
+
+def test_removed_member_is_not_renewed(members: Members) -> None:
+    set_days_left(members.ca, 10, members.files("w").certificate)
+    del members.listed["w"]
+    with pytest.raises(Refused, match=pattern("certificate_channel.not_a_member")):
+        members.renew("w")
+
+
+def test_former_machine_of_a_name_that_is_in_use_again_is_not_renewed(members: Members) -> None:
+    former = load(shutil.copytree(members.original / "w", members.root / "former" / "w"))
+    set_days_left(members.ca, 10, former.certificate)
+    with pytest.raises(Refused):
+        renew_own_certificates(former, lambda: former.members)
+    assert days_left(former.certificate) == 10
+
+
+def test_machine_of_an_earlier_key_generation_is_not_renewed(members: Members) -> None:
+    with pytest.raises(Refused, match=pattern("certificate_renewal.not_renewable")):
+        Issuer(CaDirectory(members.ca), key_generation=1, is_manual=True).update_member(members.listed["n2"])
+
+
+def test_administrator_certificate_is_renewed_only_on_a_server_that_has_its_key(members: Members) -> None:
+    shutil.copytree(members.original / "client", members.root / "w" / "client")
+    (members.root / "n2/client/client.key").write_bytes(pki.create_key_pair()[0])
+    for name in ("w", "n2"):
+        files = members.files(name).certificate, members.root / name / "client/client.crt"
+        set_days_left(members.ca, 10, *files)
+        Issuer(CaDirectory(members.ca)).update_member(members.listed[name])
+        assert [days_left(file) for file in files] == [731, 10]
+
+
+@pytest.mark.parametrize(("directory", "kind"), [("n1", "node"), ("client", "client")])
+def test_only_the_holder_of_the_ca_key_can_change_a_member(members: Members, directory: str, kind: str) -> None:
+    files = Credentials.in_directory(members.original / directory, kind)
+    context = tls_context(files.ca, files.certificate, files.key, server=False)
+    with pytest.raises(Refused, match=pattern("certificate_channel.not_an_issuer")):
+        channel.call(members.listed["w"], "", context, channel.Grant(channel.TRUST, files.ca.read_text()))
+
+
+def test_replacement_ends_the_trust_in_the_old_ca_and_its_key(members: Members) -> None:
+    members.replace_ca()
+    members.assert_all_connect()
+    members.assert_only_trusted_ca_is_not((members.original / "ca/ca.crt").read_bytes())
+    old_admin = replace(Credentials.in_directory(members.original / "client", "client"), ca=members.ca / "ca.crt")
+    assert not any(connects(old_admin, members.files(name)) for name in NAMES)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("resuming_host", ["n1", "n2"])
+def test_cluster_works_after_a_crash_at_each_write_and_any_issuer_finishes(
+    members: Members, resuming_host: str
+) -> None:
+    rename = portable_files.replace
+    for allowed in range(200):
+        old, writes = (members.ca / "ca.crt").read_bytes(), iter(range(allowed))
+
+        def rename_until_crash(*paths: Any, writes: Iterator[int] = writes) -> None:
+            if not str(paths[1]).endswith(".key.next") and next(writes, None) is None:  # An offer changes nothing.
+                raise OSError("power failure")
+            rename(*paths)
+
+        with pytest.MonkeyPatch.context() as patch, suppress(HasysError, OSError):
+            patch.setattr(portable_files, "replace", rename_until_crash)
+            members.replace_ca()
+            break
+        for config in members.configs.values():
+            renewal.finish_interrupted_renewal(config)
+        members.assert_all_connect()
+        members.replace_ca(resuming_host)
+        members.assert_only_trusted_ca_is_not(old)
+        for retired in members.root.glob("*/ca/retired-*"):  # They would slow down the later rounds.
+            retired.unlink()
+    assert 30 < allowed < 199
+
+
+@pytest.mark.parametrize("absent", ["w", "n2"])
+def test_member_that_missed_two_replacements_returns_only_by_command(members: Members, absent: str) -> None:
+    set_days_left(members.ca, -1, members.files(absent).certificate)
+    members.unreachable = members.silent = {absent}
+    with pytest.raises(Refused, match=pattern("ca_replacement.members_lost")):
+        members.replace_ca()
+    for _ in range(2):
+        assert has_message(members.replace_ca(force=True), "ca_replacement.left_behind", node=absent)
+    members.unreachable.clear()
+    with pytest.raises(channel.ChannelUnavailable):
+        Issuer(CaDirectory(members.ca)).update_member(members.listed[absent])
+    Issuer(CaDirectory(members.ca), is_manual=True).update_member(members.listed[absent])
+    members.assert_all_connect()
+    members.assert_only_trusted_ca_is_not((members.original / "ca/ca.crt").read_bytes())
+
+
+def test_member_that_missed_only_the_last_stage_completes_it_by_itself(members: Members) -> None:
+    members.replace_ca()
+    old, file = (members.original / "ca/ca.crt").read_bytes(), members.files("w").ca
+    file.write_bytes(old + file.read_bytes())
+    members.renew("w")
+    members.assert_only_trusted_ca_is_not(old)
+
+
+def test_force_does_not_cut_off_a_member_that_the_cluster_still_hears(members: Members) -> None:
+    members.unreachable = {"w"}
+    with pytest.raises(channel.ChannelUnavailable):
+        members.replace_ca(force=True)
+    members.assert_all_connect()
+
+
+@pytest.mark.parametrize("case", ["left behind", "other site", "pair"])
+def test_force_does_not_leave_out_members_that_could_serve_by_themselves(members: Members, case: str) -> None:
+    members.unreachable = members.silent = {"n2"}
+    members.absent_state = "Joining" if case == "left behind" else "Silent"
+    members.listed["n2"] = replace(members.listed["n2"], copies=case == "other site")
+    if case == "pair":
+        del members.listed["w"]
+    with pytest.raises(Refused, match=pattern("ca_replacement.members_required")):
+        members.replace_ca(force=True)
+
+
+def test_unfinished_replacement_does_not_carry_an_administrator_over(members: Members) -> None:
+    directory = CaDirectory(members.ca)
+    pem = directory.current().issue_client_certificate("admin", "former").certificate_pem.decode()
+    directory.advance(directory.current().create_successor().issued, channel.SIGN)
+    assert helper.respond(members.configs["n1"], channel.ClientRenewal(pem)).certificate == pem
+
+
+def test_replacement_needs_force_to_leave_a_manager_behind(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.node.certificates.ca_replacement.MANAGER_WAIT_SECONDS", 0.0)
+    members.managers = [pb.Object(manager=pb.Manager(metadata=pb.Metadata(name="office")))]
+    with pytest.raises(Refused, match=pattern("ca_replacement.managers_silent")):
+        members.replace_ca()
+    assert has_message(members.replace_ca(force=True), "ca_replacement.managers_left_behind", names="office")
+
+
+def test_replacement_is_refused_while_members_have_an_earlier_version(members: Members) -> None:
+    members.level -= 1
+    with pytest.raises(Refused, match=pattern("ca_replacement.old_members")):
+        members.replace_ca()
+
+
+def test_files_of_a_member_that_has_not_joined_are_reissued_for_the_new_ca(members: Members) -> None:
+    members.replace_ca()
+    CaDirectory(members.ca).refresh_undelivered(members.original / "w")
+    assert connects(Credentials.in_directory(members.original / "w", "node"), members.files("n1"))
