@@ -128,7 +128,7 @@ class GatewayRights:
                 state |= GroupState.STANDALONE
             if group in self._offered:
                 state |= GroupState.OFFERED
-            if group in held and held[group].permitted_version is not None:
+            if group in held and held[group].permitted_version is not None and group not in self.holder.stopped:
                 state |= GroupState.RUNNING
             if group in held and held[group].override is not None:
                 state |= GroupState.TAKEN_OVER
@@ -204,9 +204,10 @@ class GatewayRights:
             answered = self.lease.answered
             if answered is None or GroupState.RUNNING not in answered.state_of(group) & peer:
                 continue
-            loses = self._loses_conflict(group, held[group], peer)
+            is_stopped = group in self.holder.stopped
+            loses = is_stopped or self._loses_conflict(group, held[group], peer)
             conflicts.add(group)
-            if group not in self._conflicts:
+            if group not in self._conflicts and not is_stopped:
                 loser = self.holder.node if loses else self.peer_name
                 effects.append(SplitBrainDetected(group, held[group].epoch, loser))
             if loses:

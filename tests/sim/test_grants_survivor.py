@@ -190,7 +190,7 @@ def stop_on_n1_without_a_leader(policy: str, seed: int = 0) -> Any:
     return pair
 
 
-@pytest.mark.parametrize("policy", ["safe", "arbiter"])
+@POLICIES
 @pytest.mark.parametrize("seed", range(3))
 def test_override_prevails_over_a_group_that_was_stopped_without_a_leader(policy: str, seed: int) -> None:
     pair = stop_on_n1_without_a_leader(policy, seed)
