@@ -111,9 +111,16 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
-    """Return why the group may be running at another site, where an operator could have started it, or ""."""
+    """Return why the group may be running at another site or on another survivor, or ""."""
     view, group = builder.view, builder.groups[name]
-    if (
+    if view.awaited_survivor and view.has_competitor:
+        return msg(
+            "placement.competing_survivor",
+            "{node} has continued alone too; run 'hasys site yield NODE' for the server whose writes go to the "
+            "quarantine",
+            node=view.awaited_survivor,
+        )
+    if not view.awaited_survivor and (
         not view.awaited_members
         or len(
             {builder.nodes[candidate.node].site for candidate in group.candidates if candidate.node in builder.nodes}
@@ -124,7 +131,7 @@ def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
     return msg(
         "placement.remote_takeover_possible",
         "{names} may have taken over and cannot be reached; if there was no takeover, run 'hasys site confirm'",
-        names=", ".join(view.awaited_members),
+        names=", ".join(filter(None, (view.awaited_survivor, *view.awaited_members))),
     )
 
 
