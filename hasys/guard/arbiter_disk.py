@@ -339,7 +339,9 @@ class Arbiter:
     def arming_obstacle(self) -> str:
         """Why takeovers cannot rely on this arbiter yet, or ""."""
         table = self.locks.claim_table
-        if self.error or (self.locks.up_to_date and all(map(table.is_lock_held, self.locks.holder.tokens()))):
+        # A peer that returns to other storage sees no block of this node there, and so takes nothing over.
+        is_shared = self.locks.up_to_date or self.locks.holder.is_peer_off
+        if self.error or (is_shared and all(map(table.is_lock_held, self.locks.holder.tokens()))):
             return self.error
         return msg("arbiter_disk.peer_not_seen", "arbiter: the other node's writes have not appeared there")
 

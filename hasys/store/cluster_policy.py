@@ -10,6 +10,7 @@ from hasys.config.arbiter import parse_location
 from hasys.config.policy_mode import Mode, StepNumber
 from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, PolicyRecord
+from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.two_node_replica_record import take_from_lost_owner
 from hasys.store.policy_record_conversion import policy_record_message, policy_record_of
@@ -40,6 +41,13 @@ def pair_of(record: PolicyRecord, members: Iterable[Member]) -> frozenset[str]:
     if record.absent:
         return record.pair
     return frozenset(member.name for member in members if member.runs_groups and member.name != record.member)
+
+
+def find_left_behind(machine: ClusterStateMachine, learners: Iterable[str]) -> frozenset[str]:
+    """Return the nodes that neither vote nor run, by an operator's confirmation. No step waits for them."""
+    if machine.cluster_level < cluster_level.SURVIVOR:
+        return frozenset()
+    return frozenset(name for name in learners if (node := machine.node(name)) and node.status.fence_confirmed)
 
 
 def write_record(machine: ClusterStateMachine, record: PolicyRecord) -> store_pb2.Mutation:

@@ -25,11 +25,12 @@ def find_obstacle(machine: ClusterStateMachine, members: Sequence[Member], learn
     """Return why the members, the setting or the objects rule the mode out, or "".
 
     A voter that is still joining does not count, so that the mode lasts while the absent one is being replaced.
-    The survivor of three voters may be the only one that votes.
+    The survivor of three voters may be the only one that votes, or may have gained a witness.
     """
     has_other_members = len({member.site for member in members}) > 1 or not all(member.is_voter for member in members)
     voters = sum(member.name not in learners for member in members)
-    if has_other_members or not (voters == 3 or (voters, len(members)) == (1, 3)):
+    is_survivor = voters == 1 or bool(cluster_policy.find_left_behind(machine, learners))
+    if has_other_members or not (voters == 3 or (len(members) == 3 and is_survivor)):
         return msg("last_node.needs_three_voters", "it needs three voters at one site, and no other members")
     cluster = machine.cluster()
     if cluster is None or cluster.spec.last_node != pb.ClusterSpec.Serve:

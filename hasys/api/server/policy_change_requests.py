@@ -165,13 +165,14 @@ class PolicyChangePlanner:
                 msg("api.policy_change_in_progress", "another change is in progress: {change}", change=change)
             )
 
-    def _is_pair_without(self, name: str) -> bool:
+    def _is_pair_without(self, name: str, left_behind: Collection[str] = ()) -> bool:
+        joining = {*self._learners} - {*left_behind}
         others = [member for member in self._members if member.name != name]
-        are_voters = all(m.role == "Voter" and m.is_voter and m.name not in self._learners for m in others)
+        are_voters = all(m.role == "Voter" and m.is_voter and m.name not in joining for m in others)
         return len(others) == 2 and are_voters and self._config.etcd is None
 
     def _check_is_pair_without(self, name: str) -> None:
-        if not self._is_pair_without(name):
+        if not self._is_pair_without(name, cluster_policy.find_left_behind(self._machine, self._learners)):
             raise Refused(
                 msg(
                     "api.policy_needs_two_nodes",

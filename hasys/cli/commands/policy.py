@@ -100,8 +100,9 @@ def set_(
 ) -> None:
     """Change the policy while the groups keep running.
 
-    POLICY is safe, gateway, arbiter or alone-allowed. Both nodes must be running. Run the command on one of them, so
-    that it can test the router or the arbiter first. To replace either, set the same policy with the new value.
+    POLICY is safe, gateway, arbiter or alone-allowed. Both nodes must be running, unless one has continued alone after
+    'hasys recover'. Run the command on a node, so that it can test the router or the arbiter first. To replace either,
+    set the same policy with the new value.
 
     No group fails over automatically until the change is complete, which takes some seconds.
     """

@@ -60,7 +60,9 @@ class LastNodePlanner:
             for name in names.difference(status.connected)
         }
         # A survivor that votes alone needs tokens too, or each restart of its store would stop its groups.
-        voters = self._engine.learners() if len(status.voters) == 1 else status.voters
+        learners = self._engine.learners()
+        left_behind = cluster_policy.find_left_behind(self._machine, learners)
+        voters = learners if len(status.voters) == 1 else left_behind.union(status.voters)
         self._absent_since = {name: self._absent_since.get(name, now) for name in voters if name not in reached}
         self._live_since = {name: self._live_since.get(name, now) for name in live}
 

@@ -103,9 +103,10 @@ class PolicyChangeController:
 
     async def _advance_requested_change(self, record: PolicyRecord) -> None:
         self._registry.refresh()
+        left_behind = cluster_policy.find_left_behind(self._machine, self._engine.learners())
         result = advance(
             record,
-            cluster_policy.pair_of(record, self._registry.members),
+            cluster_policy.pair_of(record, self._registry.members) - left_behind,
             self._state_of(record.member),
             earlier_grants_expired=self._grantor.have_earlier_grants_expired(asyncio.get_running_loop().time()),
         )

@@ -15,7 +15,7 @@ from hasys.api.server.policy_change_requests import PolicyChangePlanner
 from hasys.config import Member, NodeConfig
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
-from hasys.model.cluster_level import POLICY_CHANGES
+from hasys.model.cluster_level import POLICY_CHANGES, SURVIVOR
 from hasys.model.errors import Refused
 from hasys.store import cluster_policy
 from hasys.v1 import objects_pb2 as pb
@@ -35,10 +35,10 @@ def log_with(record: PolicyRecord, level: int = POLICY_CHANGES) -> CommandLog:
     return log
 
 
-def planner(state: PolicyRecord | CommandLog, *members: Member) -> PolicyChangePlanner:
+def planner(state: PolicyRecord | CommandLog, *members: Member, learners: tuple[str, ...] = ()) -> PolicyChangePlanner:
     config = cast(NodeConfig, SimpleNamespace(initial_policy="", policy_step=(0, 0), etcd=None, me=N1))
     return PolicyChangePlanner(
-        config, (log_with(state) if isinstance(state, PolicyRecord) else state).machine, members, ()
+        config, (log_with(state) if isinstance(state, PolicyRecord) else state).machine, members, learners
     )
 
 
@@ -182,3 +182,13 @@ def test_replica_command_blocks_no_recovery() -> None:
     assert planner(log, N1, N2).set_policy(SAFE_MODE) == PolicyRecord(SAFE_MODE)
     joining = log_with_replica_command(planner(log, N1, N2).add(WITNESS))
     assert planner(joining, N1, N2, WITNESS).undo().target == SAFE_MODE
+
+
+def test_policy_changes_without_the_peer_only_if_that_is_confirmed_to_be_off() -> None:
+    log = log_with(PolicyRecord(ARBITER), SURVIVOR)
+    with pytest.raises(Refused, match=pattern("api.policy_needs_two_nodes")):
+        planner(log, N1, N2, learners=("n2",)).set_policy(SAFE_MODE)
+    peer = pb.Object(node=pb.Node(metadata={"name": "n2"}, status={"fence_confirmed": True}))
+    log.must_put(peer)
+    assert log.apply(Mutation(put_status=peer)).done
+    assert planner(log, N1, N2, learners=("n2",)).set_policy(SAFE_MODE).target == SAFE_MODE

@@ -186,6 +186,14 @@ def test_survivor_that_votes_alone_has_tokens_until_another_node_is_back() -> No
     assert not leader.run(10).absent
 
 
+def test_survivor_that_has_gained_a_witness_does_not_depend_on_it() -> None:
+    leader = Leader()
+    leader.joining = {"n2"}
+    leader.set_fence_confirmed("n2", True)
+    record = leader.run(LONG, "n2")
+    assert (record.mode, record.pair) == (TOKENS_MODE, {"n1"})
+
+
 def test_fence_confirmation_ends_the_mode_and_leaves_only_the_lost_replicas_in_sync() -> None:
     leader = Leader()
     leader.run(LONG, "w")
