@@ -57,6 +57,8 @@ class CloneDetector:
     def __init__(self, state: GuardState, holder: LeaseHolder, prober: AddressProber, peers: Mapping[str, str]) -> None:
         self._state, self._holder, self._prober, self._peers = state, holder, prober, peers
         self._last_seen: dict[AddressClaim, float] = {}
+        self.watched: Collection[str] = ()
+        """The running groups whose addresses are probed too, for :meth:`find_replaced_groups`."""
         self._probing = False
         self._cut_off_at: dict[str, float] = {}
         """When the probes for each waiting group last reached nobody."""
@@ -81,11 +83,11 @@ class CloneDetector:
         """Probe once, and withhold the groups that another machine may be running."""
         waiting = {group: self._exclusive_addresses(group) for group in self._holder.idle_groups_with_token()}
         answers_are_due = self._own_address_probed
-        if waiting:
-            self._probe({address for addresses in waiting.values() for address in addresses}, now)
+        if probed := [*waiting, *self.watched]:
+            self._probe({address for group in probed for address in self._exclusive_addresses(group)}, now)
         else:
             self._last_seen.clear()
-        self._probing = bool(waiting)
+        self._probing = bool(probed)
         network_problem = self._track_cut_off_groups(waiting, faults, now)
         self._holder.unprobed = frozenset((waiting.keys() - self._planned) | self._cut_off_at.keys())
         self._planned = waiting.keys() & self._state.persistent.plans.keys()
@@ -128,6 +130,11 @@ class CloneDetector:
             group=cut_off[0],
             reason=dead[waiting[cut_off[0]][0].interface],
         )
+
+    def find_replaced_groups(self) -> list[str]:
+        """Return the watched groups for whose address another machine answers."""
+        claimed = {claim.address for claim in self._recent_address_claims()}
+        return [group for group in self.watched if any(a.address in claimed for a in self._exclusive_addresses(group))]
 
     def _exclusive_addresses(self, group: str) -> list[Address]:
         stored = self._state.persistent.plans.get(group)

@@ -485,7 +485,7 @@ class Guard:
         self.step_aside.assess(agent_error, self._node_problem)
         self.step_aside.stop_hung_store(self.now(), has_standby_groups=bool(self.takeover.standbys))
         if (tiebreaker := self.takeover.tiebreaker) is None:
-            self.apply(self.step_aside.fence_replaced_groups(self.takeover.peer_seen_at, self.now()))
+            self.apply(self.step_aside.fence_replaced_groups(self._clone_detector, self.now()))
         elif self.persistent_state.level >= cluster_level.STEP_ASIDE:
             self.apply(self.step_aside.yield_groups(tiebreaker, self.now()))
 

@@ -7,6 +7,7 @@ import os
 from collections.abc import Mapping, Set
 
 from hasys.config import ALONE_ALLOWED
+from hasys.guard.clone_detection import CloneDetector
 from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.service_report import ServiceReport
 from hasys.lease.arbiter_locks import ArbiterLocks
@@ -105,18 +106,18 @@ class StepAside:
                 policy.yields.end(group)
                 policy.interrupted.add(group)
 
-    def fence_replaced_groups(self, peer_seen_at: float, now: float) -> list[Effect]:
-        """Under ``alone-allowed``, fence the failed groups that the peer takes over because this node's disk is dead.
+    def fence_replaced_groups(self, detector: CloneDetector | None, now: float) -> list[Effect]:
+        """Under ``alone-allowed``, fence the failed groups that the peer took over because this node's disk is dead.
 
-        Their addresses would otherwise keep attracting clients.
+        Their addresses would otherwise keep attracting clients. Only an answer for such an address shows the takeover.
         """
         holder = self._deps.holder
-        is_store_down = self.fault is NodeFault.DISK
-        is_peer_alive = now - peer_seen_at < LEADERLESS_TTLS * holder.ttl
-        if holder.policy != ALONE_ALLOWED or not (is_store_down and is_peer_alive and self._is_leaderless(now)):
+        if detector is None:
             return []
-        failed = [group for group in self.causes if self._is_agent_lost or group in self._report.failures]
-        return [effect for group in failed for effect in holder.revoke_group(group, _describe(self.causes[group]))]
+        is_down = holder.policy == ALONE_ALLOWED and self.fault is NodeFault.DISK and self._is_leaderless(now)
+        detector.watched = [g for g in self.causes if is_down and (self._is_agent_lost or g in self._report.failures)]
+        replaced = detector.find_replaced_groups()
+        return [effect for group in replaced for effect in holder.revoke_group(group, _describe(self.causes[group]))]
 
     def _family(self, group: str) -> Set[str]:
         """Return the groups that must move if this one does. If the whole node is broken, each moves that can."""

@@ -9,7 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.guard import agent_restart
+from hasys.guard.clone_detection import AddressClaim
 from hasys.guard.disk_probe import DiskProbe
+from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.worker_thread import WriteRejected
@@ -121,19 +123,22 @@ def test_group_starts_here_again_only_if_the_peer_ignores_the_yield(pair, is_tak
     assert ("web" in pair.holder.held_groups()) != is_taken
 
 
-@pytest.mark.parametrize(("code", "is_peer_alive"), [(errno.EIO, True), (errno.EIO, False), (errno.ENOSPC, True)])
-def test_alone_allowed_fences_a_failed_group_only_for_a_dead_disk_and_a_live_peer(code, is_peer_alive):
+@pytest.mark.parametrize(("code", "is_replaced"), [(errno.EIO, True), (errno.EIO, False), (errno.ENOSPC, True)])
+def test_alone_allowed_fences_a_failed_group_only_for_a_dead_disk_after_a_takeover(code, is_replaced):
     node = GuardHarness(disk=FakeFileWriter(), policy="alone-allowed")
     node.guard.deps.disk_probe = DiskProbe(Path("/data"), node.loop, lambda done: done(code))
     node.guard.deps.read_service_report = lambda: ServiceReport(FAILED_WEB)
+    node.guard.deps.prober = SimpleNamespace(
+        interfaces_of=lambda addresses: {},
+        exchange=lambda targets: [AddressClaim(t.address, "02:00:00:00:00:02") for t in targets if is_replaced],
+    )
     node.guard.start()
-    node.guard.plan(Plan("web", 1, 1, ()))
+    node.guard.plan(Plan("web", 1, 1, (AddressEntry("eth0", "192.0.2.100", "ip"),)))
     node.advance(1, web=(1, 1))
     for _ in range(6):
-        if is_peer_alive:
-            node.guard.takeover.on_peer_contact(node.loop.time)
+        node.guard.takeover.on_peer_contact(node.loop.time)
         node.loop.advance(1)
-    assert ("web" not in node.holder.held_groups()) == (code == errno.EIO and is_peer_alive)
+    assert ("web" not in node.holder.held_groups()) == (code == errno.EIO and is_replaced)
 
 
 @pytest.mark.parametrize("has_agent_returned", [False, True])
