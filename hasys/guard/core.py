@@ -483,7 +483,9 @@ class Guard:
 
     def _step_aside_if_broken(self, agent_error: str) -> None:
         self.step_aside.assess(agent_error, self._node_problem)
-        self.step_aside.stop_hung_store(self.now(), has_standby_groups=bool(self.takeover.standbys))
+        self.step_aside.stop_hung_store(
+            self.store_prober.replied_at, self.now(), has_standby_groups=bool(self.takeover.standbys)
+        )
         if (tiebreaker := self.takeover.tiebreaker) is None:
             self.apply(self.step_aside.fence_replaced_groups(self._clone_detector, self.now()))
         elif self.persistent_state.level >= cluster_level.STEP_ASIDE:

@@ -82,7 +82,7 @@ class StepAside:
             self._deps.kill_store()
         return []
 
-    def stop_hung_store(self, now: float, *, has_standby_groups: bool) -> None:
+    def stop_hung_store(self, other_store_seen_at: float, now: float, *, has_standby_groups: bool) -> None:
         """Kill the store of a Standby whose disk hangs.
 
         It still answers heartbeats, so the Active would wait for a leader that cannot record the loss of this replica.
@@ -90,7 +90,7 @@ class StepAside:
         holder, probe = self._deps.holder, self._deps.disk_probe
         # Under alone-allowed, the peer would take over the groups that run here.
         is_standby = not holder.retained_groups() or (has_standby_groups and holder.policy != ALONE_ALLOWED)
-        has_shared_leader = holder.lease_status(now)[0] and not holder.is_peer_off
+        has_shared_leader = holder.lease_status(now)[0] and now - other_store_seen_at < LEADERLESS_SECONDS
         if holder.policy and is_standby and has_shared_leader and probe is not None and probe.is_hung:
             self._deps.kill_store()
 

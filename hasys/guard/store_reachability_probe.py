@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 from collections import Counter
 
 from hasys.guard.event_loop import Timer
@@ -25,6 +26,8 @@ class StoreProber:
 
     def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
         self._deps, self._state = deps, state
+        self.replied_at = -math.inf
+        """When a store on another machine last replied."""
         self._numbers = itertools.count(1)
         self._unanswered: Counter[NetworkPath] = Counter()
         """The number of probes sent on each path since its last reply."""
@@ -51,6 +54,7 @@ class StoreProber:
 
     def on_reply(self, reply: ProbeReply) -> None:
         """Record a store's reply. Large probes that were lost along with small ones say nothing about packet size."""
+        self.replied_at = self._deps.clock()
         if self._unanswered.pop(reply.path, 0) > 1 and not reply.path.large:
             self._unanswered.pop(reply.path._replace(large=True), None)
 

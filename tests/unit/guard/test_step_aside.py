@@ -15,6 +15,7 @@ from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.worker_thread import WriteRejected
+from hasys.lease.connectivity_probe import NetworkPath
 from hasys.lease.gateway_wire import ACCEPTED, YIELDED, GroupState
 from hasys.lease.wire import Grant, encode
 from hasys.model.cluster_level import STEP_ASIDE
@@ -181,14 +182,22 @@ def test_node_without_an_agent_fences_only_what_the_leader_can_replace():
 
 
 @pytest.mark.parametrize(
-    ("policy", "groups", "is_killed"), [("safe", {}, True), ("safe", {"web": (1, 1)}, False), ("", {}, False)]
+    ("policy", "groups", "has_peer", "is_killed"),
+    [
+        ("safe", {}, True, True),
+        ("safe", {}, False, False),
+        ("safe", {"web": (1, 1)}, True, False),
+        ("", {}, True, False),
+    ],
 )
-def test_store_of_a_standby_whose_disk_hangs_leaves_the_pair(policy, groups, is_killed):
+def test_store_of_a_standby_whose_disk_hangs_leaves_the_pair(policy, groups, has_peer, is_killed):
     node, kills = GuardHarness(disk=FakeFileWriter(), policy=policy) if policy else GuardHarness(), []
     node.guard.deps.disk_probe = DiskProbe(Path("/data"), node.loop, lambda done: None)
     node.guard.deps.kill_store = lambda: kills.append(node.loop.time)
     node.guard.start()
     node.advance(9, **groups)
     assert not kills
+    if has_peer:
+        node.guard.store_prober.on_reply(SimpleNamespace(path=NetworkPath("n2", 0, False)))
     node.advance(3, **groups)
     assert bool(kills) == is_killed
