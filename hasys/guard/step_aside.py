@@ -75,9 +75,17 @@ class StepAside:
             if group not in settled and all(policy.can_yield(member, now) for member in self._family(group))
             for member in self._family(group)
         }
+        is_disk_hung = self._deps.disk_probe is not None and self._deps.disk_probe.is_hung
         if self._is_leaderless(now):
+            if is_disk_hung and self.causes and (movable or yields.begun()):
+                # A fence kills the agent, and the next one cannot start on this disk to report the other groups.
+                holder, cause = self._deps.holder, min(self.causes.values())
+                others = holder.held_groups().keys() - holder.overrides().keys() - self._report.stopped - settled
+                movable = {group: cause for group in sorted(others) if policy.can_yield(group, now)} | movable
+                self.causes = {**self.causes, **movable}
+                yields.broken = self.causes.keys()
             return [effect for group, cause in movable.items() for effect in yields.begin(group, _describe(cause))]
-        if movable and self._deps.disk_probe is not None and self._deps.disk_probe.is_hung:
+        if movable and is_disk_hung:
             # The store still answers heartbeats, so the pair has a leader that can commit no move.
             self._deps.kill_store()
         return []

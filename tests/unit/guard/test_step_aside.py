@@ -201,3 +201,11 @@ def test_store_of_a_standby_whose_disk_hangs_leaves_the_pair(policy, groups, has
         node.guard.store_prober.on_reply(SimpleNamespace(path=NetworkPath("n2", 0, False)))
     node.advance(3, **groups)
     assert bool(kills) == is_killed
+
+
+@pytest.mark.parametrize(("disk_errno", "yielded"), [(None, ["web", "db"]), (0, ["web"])])
+def test_other_groups_follow_a_failed_one_only_from_a_hung_disk(pair, disk_errno, yielded):
+    pair.disk_errno, pair.peer_groups = disk_errno, {"web": ACCEPTED, "db": ACCEPTED}
+    assert pair.yielded_after(16) == []
+    pair.report = ServiceReport(FAILED_WEB)
+    assert pair.yielded_after(2) == yielded
