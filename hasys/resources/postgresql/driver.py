@@ -25,6 +25,8 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.v1 import objects_pb2 as pb
 
+FULL_DISK_RETRY_SECONDS = 3.0
+
 
 class ReplicaHandle(Protocol):
     """The agent's handle for the local replica, which follows the primary until the driver takes control."""
@@ -139,6 +141,16 @@ class PostgreSQLDriver(Driver):
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code)
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
+
+    async def wait_for_repair(self) -> bool:
+        """Wait until a full disk has space again, because the archive has returned or the disk was enlarged."""
+        record = self._handle.record_store(self.context.instance.epoch).record
+        # Before the first start, the server's files are not those of hasys to remove.
+        while record.primary and self._replica is not None and self._replica.has_failed_on_full_disk:
+            await anyio.sleep(FULL_DISK_RETRY_SECONDS)
+            if self.context.get_supervision() is not Supervision.MAINTENANCE and await self._replica.try_to_free_disk():
+                return True
+        return False
 
     async def _wait_for_end_of_maintenance(self, replica: PostgresReplica, result: ServiceExit) -> None:
         self._handle.on_change = lambda: None  # The replica's status would show the stopped server as starting.

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 START_SEGMENTS, MIN_START_BYTES = 4, 1 << 26
 """The free space that a start needs. A promotion copies the last segment twice, and soon begins another."""
 MAX_SEGMENT_BYTES = 1 << 30
-HEADROOM_SECONDS = 30.0
+HEADROOM_SECONDS = 10.0
 """The longest time for which archiving delays a server that has enough space to start."""
 
 
@@ -48,18 +48,18 @@ class _Plan:
     """The free space that lasts until a checkpoint, at which the server removes archived WAL itself."""
 
 
-async def free_wal_space(context: ReplicaContext, before: float = math.inf) -> str:
+async def free_wal_space(context: ReplicaContext, before: float = math.inf, *, reports_progress: bool = True) -> str:
     """Make room for a start if the disk is full. Return what keeps WAL from being removed, or "".
 
     Only WAL that precedes the position ``before`` is touched.
     """
     try:
-        return await _archive_and_remove(context, before)
+        return await _archive_and_remove(context, before, reports_progress=reports_progress)
     except (OSError, HasysError) as e:  # The server may start nevertheless.
         return str(e)
 
 
-async def _archive_and_remove(context: ReplicaContext, before: float) -> str:
+async def _archive_and_remove(context: ReplicaContext, before: float, *, reports_progress: bool) -> str:
     cluster, threads = context.cluster, context.cluster.threads
     if (plan := await threads.run(_plan, cluster)) is None:
         return ""
@@ -80,6 +80,10 @@ async def _archive_and_remove(context: ReplicaContext, before: float) -> str:
                 names=", ".join(consumers),
             )
         is_archived = segment.end <= marks_valid_until and await threads.run(_is_marked_done, cluster, segment.name)
+        if command and not is_archived and reports_progress:
+            context.set_state(
+                ReplicaState.STARTING, msg("postgresql.freeing_wal", "archiving WAL to free the full disk")
+            )
         if command is not None and not is_archived and (error := await _archive(context, command, segment.name)):
             return error
         await threads.run(_remove, cluster, segment.name)
@@ -93,7 +97,6 @@ async def _archive(context: ReplicaContext, command: str, name: str) -> str:
             "postgresql.wal_without_archive_command",
             "its WAL waits for the archive, but there is no archive_command to run; enlarge the disk",
         )
-    context.set_state(ReplicaState.STARTING, msg("postgresql.freeing_wal", "archiving WAL to free the full disk"))
     if not (error := await archive_file(context, command, name)):
         return ""
     return msg(

@@ -28,6 +28,7 @@ from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.monitor import monitor_configuration
 from hasys.resources.postgresql.configuration.repair import explain_failed_start
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
+from hasys.resources.postgresql.full_wal_disk import free_wal_space
 from hasys.resources.postgresql.handover.detach import detach
 from hasys.resources.postgresql.handover.primary import PrimaryHandover
 from hasys.resources.postgresql.handover.standby import StandbyHandover
@@ -127,6 +128,8 @@ class PostgresReplica:
             cluster, node, password, server, settings, write_probe, quarantine_writer, on_change, record_event, get_spec
         )
         self._context.get_virtual_ips = lambda: self.get_virtual_ips()  # It is set later.
+        self.has_failed_on_full_disk = False
+        """Whether the last run as the primary ended because a disk was full."""
         self.restorer, self.drill_restorer = Restorer(self._context), DrillRestorer(self._context)
 
     def _prepare_archive_command(self) -> str:
@@ -225,7 +228,7 @@ class PostgresReplica:
         standby instead of being acknowledged by a single replica. A server that stops responding is killed only once
         ``may_kill`` returns True. While ``is_adopting`` returns True, a primary must be running already.
         """
-        context = self._context
+        context, self.has_failed_on_full_disk = self._context, False
         side_tasks = [
             partial(manage_backups, context, peers),
             partial(report_replication_metrics, context, peers),
@@ -271,7 +274,19 @@ class PostgresReplica:
                 message = msg(
                     "postgresql.disk_full", "{cause}; the disk that holds {path} is full", cause=cause, path=full_dir
                 )
+                self.has_failed_on_full_disk = True
                 raise TemporaryError(concat(message, "; ", obstacle) if obstacle else message)
+
+    async def try_to_free_disk(self) -> bool:
+        """Free the WAL disk of a primary that has failed, and return whether all of its disks have space."""
+        context = self._context
+        try:
+            if not context.server.is_running():
+                await context.server.ensure_stopped()
+                await free_wal_space(context, reports_progress=False)
+            return not await context.cluster.threads.run(data_directories.find_full_directory, context.cluster)
+        except (OSError, HasysError):  # The next regular retry reports the error.
+            return False
 
     async def _diagnose_and_kill_server(self, error: QueryFailed, may_kill: Callable[[], bool]) -> ServiceExit:
         """Return why the server did not answer. If it is still running it is useless, so kill it."""

@@ -148,6 +148,8 @@ async def test_full_wal_disk_recovers_when_the_archive_returns(pair: Environment
             await first.start_primary()
             await pair.wait_until(lambda: not first.has_role)
             assert has_message(str(first.exits[-1]), "postgresql.wal_archive_unavailable")
+            assert first.replica.has_failed_on_full_disk
+            assert not await first.replica.try_to_free_disk()
             await first.stop(force=True)
     primary, standby = (second, first) if fails_over else (first, second)
     await pair.promote(primary)
