@@ -32,7 +32,7 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE, scram_verifier
 from hasys.resources.postgresql.slots import takeover
 from hasys.resources.postgresql.slots.primary import maintain_primary_slots
-from hasys.resources.postgresql.sql_session import QueryFailed
+from hasys.resources.postgresql.sql_session import TOO_MANY_CONNECTIONS, QueryFailed
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
@@ -121,7 +121,7 @@ class PrimaryRole:
         """
         replication = SyncReplication(self._context, self._store, self._sync_names, peers, allow_alone)
         if adopted:
-            await replication.resume_after_agent_restart()
+            await replication.reconnect()
         else:
             if allow_alone:
                 await self._sync_names.allow_commits_without_standby()
@@ -143,16 +143,30 @@ class PrimaryRole:
         if not server.is_running():
             return False
         await server.wait_until_ready()
-        await ensure_login(self._context, hosts)
-        if await server.session.query_value("select pg_is_in_recovery()"):
-            return False
-        timeline = await server.session.query_value(TIMELINE_QUERY)
+        try:
+            await ensure_login(self._context, hosts)
+            if await server.session.query_value("select pg_is_in_recovery()"):
+                return False
+            timeline = await server.session.query_value(TIMELINE_QUERY)
+        except QueryFailed as e:
+            if e.sqlstate != TOO_MANY_CONNECTIONS:
+                raise
+            timeline = await self._context.cluster.threads.run(self._read_promoted_timeline)
         if (record.primary, record.epoch, record.line) == (self._context.node, self._store.epoch, timeline):
             self._context.set_state(ReplicaState.PRIMARY, timeline=timeline)
             self._context.on_change()  # A driver that replaced another one needs the status even if it is unchanged.
             return True
         await server.stop(STOP_TIMEOUT_SECONDS)
         return False
+
+    def _read_promoted_timeline(self) -> int | None:
+        """Return the timeline of a running server that cannot be queried, or None if it is not a primary."""
+        cluster = self._context.cluster
+        control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
+        if control is None or not control.was_primary:
+            return None
+        # The control file has the new timeline only after the first checkpoint.
+        return max(control.timeline, marker.line if marker.note is ReplicaMarkerKind.PRIMARY else 0)
 
     async def _start_as_standby(self, hosts: Sequence[str]) -> None:
         """Run the server as a standby that has no upstream and acknowledges no commits."""

@@ -327,6 +327,9 @@ class PostgresServer:
                 )
             )
 
+    def read_process_titles(self) -> dict[int, str]:
+        return {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
+
     def log_tail(self) -> str:
         """Return the end of the server's output since its start."""
         return output_files.tail(self._log_file(), self._log_offset)
@@ -351,7 +354,7 @@ class PostgresServer:
     async def _terminate_late_connections(self, postmaster: int) -> None:
         while True:
             await anyio.sleep(LATE_CONNECTION_POLL_SECONDS)
-            titles = {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
+            titles = self.read_process_titles()
             for pid in find_late_connections(titles, postmaster):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGTERM)
@@ -369,7 +372,7 @@ class PostgresServer:
                 state = (await self.cluster.threads.run(read_control_fields, self.cluster)).get(
                     "Database cluster state", ""
                 )
-            titles = {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
+            titles = self.read_process_titles()
             for pid in shutdown.find_blockers_to_terminate(state, titles, anyio.current_time()):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGTERM)

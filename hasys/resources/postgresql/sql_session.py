@@ -31,7 +31,8 @@ _NEWER_TIMEOUTS = {"idle_session_timeout": 14, "transaction_timeout": 17}
 """The first version that has each timeout. An older server refuses a connection that sets it."""
 _NO_DATABASE_SQLSTATES = ("3D000", "55000")
 """The SQLSTATEs for a database that does not exist or does not accept connections."""
-_REJECTION_SQLSTATES = ("53300", "28")
+TOO_MANY_CONNECTIONS = "53300"
+_REJECTION_SQLSTATES = (TOO_MANY_CONNECTIONS, "28")
 """The SQLSTATE prefixes for too many connections and for a denied login. Neither means that the server is faulty."""
 
 

@@ -21,6 +21,7 @@ from hasys.model.database_replica_record import Pair, StandbySet
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.commit_wait_tracker import CommitWaitTracker
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
+from hasys.resources.postgresql.connection_reclaim import ConnectionReclaimer
 from hasys.resources.postgresql.handover import pin
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -108,6 +109,7 @@ class SyncReplication:
         self._config_error = ""
         """The error in the user's configuration, if there is one."""
         self._commit_wait = CommitWaitTracker()
+        self._reclaimer = ConnectionReclaimer(context.server)
         sync_names.on_snapshot = self._track_commit_wait
 
     async def run(self) -> None:
@@ -115,10 +117,11 @@ class SyncReplication:
         while True:
             try:
                 await self._reconcile_forever()
-            except QueryFailed:
-                await self._reconnect()
+            except QueryFailed as e:
+                await self._reclaimer.reclaim_if_stalled(e)
+                await self.reconnect()
 
-    async def _reconnect(self) -> None:
+    async def reconnect(self) -> None:
         """Reconnect to the primary and resume managing its synchronous standby.
 
         Someone may have terminated all sessions and used up their connection slots, which is no reason to stop the
@@ -135,6 +138,7 @@ class SyncReplication:
                     raise
                 self._commit_wait.reset()
                 self._context.set_state(self._context.status.state, str(e), commits_waiting_since=None)
+                await self._reclaimer.reclaim_if_stalled(e)
                 if e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
                     with suppress(QueryFailed):
                         await repair_access(self._context, self._peers())

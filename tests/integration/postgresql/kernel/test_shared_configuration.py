@@ -17,6 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
 from tests.integration.postgresql.single_server import all_connections_taken
 from tests.proofs import proves
+from tests.support.messages import has_message
 
 pytestmark = [
     proves("K3"),
@@ -364,6 +365,25 @@ async def test_a_former_primary_rejoins_and_settings_change_while_connections_ar
             await first.start_standby()
             await env.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
             await wait_for_value(first, "work_mem", "7MB")
+
+
+@pytest.mark.deep
+async def test_a_new_agent_keeps_a_full_primary_and_releases_its_commits_when_the_standby_fails() -> None:
+    async with shared_pair() as env:
+        first, second = env.nodes
+        async with first.connect() as client:
+            await first.detach()
+            first.replica.context.server.disconnect()
+            async with all_connections_taken(first.cluster):
+                await first.restart_agent()
+                await env.wait_until(lambda: has_message(first.replica.status.message, "postgresql.query_failed"))
+                assert first.state is ReplicaState.PRIMARY
+                await client.execute("create table kept ()", timeout=60)
+                await second.power_off()
+                await client.execute("drop table kept", timeout=60)
+        await second.start_standby()
+        await env.wait_for_sync_standby(first, second)
+        assert not first.exits
 
 
 @pytest.mark.deep
