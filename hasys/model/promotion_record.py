@@ -28,6 +28,11 @@ def explain_wait_for_nodes(lost_nodes: Iterable[str], group: str, node: str) -> 
     )
 
 
+def identify_move(term: int, destination: str, until: int) -> str:
+    """Return the token of a planned move. It changes whenever placement renews the destination."""
+    return f"{term} {destination} {until}"
+
+
 @dataclass(frozen=True, slots=True)
 class PromotionRecord:
     """The part of the ``Promotion`` message that decisions depend on. That message documents the common fields."""
@@ -50,6 +55,8 @@ class PromotionRecord:
     """The current Standbys that have yet to apply what they received from the last primary."""
     followed_terms: Mapping[str, int] = field(default_factory=dict)
     """The last term in which each instance was current."""
+    confirmed_move: str = ""
+    """The token of the last planned move whose destination has received the primary's position."""
 
     @property
     def is_serving(self) -> bool:

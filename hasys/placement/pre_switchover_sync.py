@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.cluster_view import Operation, OperationType
+from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import GroupRecord
+from hasys.model.promotion_record import identify_move
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
-from hasys.placement import database_eligibility, node_selection, scheduled_operations
+from hasys.placement import database_eligibility, network_fault_failover, node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
 
 LIFETIME_SECONDS = 20
@@ -36,10 +37,32 @@ def move_without_loss(builder: DecisionBuilder, name: str, node: str, cause: str
     """Begin a graceful move that no fault has caused. Bring an asynchronous standby on ``node`` in sync first."""
     group = builder.groups[name]
     is_asynchronous = database_eligibility.is_asynchronous_standby(node, group)
-    if not (is_asynchronous and database_eligibility.can_prepare(group, builder.view)):
+    must_wait = is_asynchronous or _awaits_confirmation(node, group, builder.view)
+    if not (must_wait and database_eligibility.can_prepare(group, builder.view)):
         builder.move_group(name, node, cause, "MoveStarted")
     elif group.record.destination in ("", node):  # Otherwise a switchover is being prepared, which comes first.
         renew_destination(builder, name, node)
+
+
+def is_holder_unfit(group: Group, view: ClusterView) -> bool:
+    """Return whether the group's node has a fault, so that a promotable instance that lags is the better one."""
+    holder = view.nodes.get(group.assignment.node)
+    if holder is None or holder.seen.disk_failed or group.monitor_failures_on(holder.name):
+        return True
+    return network_fault_failover.holder_fault_requiring_move(group, view) is not None
+
+
+def _awaits_confirmation(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the group can stay until the promotable instances on ``node`` have shown that they keep up."""
+    serving = [promotion for promotion in group.promotions.values() if promotion.is_serving]
+    if not serving or not view.confirms_moves or is_holder_unfit(group, view):
+        return False
+    holder = view.nodes[group.assignment.node]
+    if holder.record.shutdown_boot_id or not holder.seen.agent_alive or group.find_candidate(holder.name) is None:
+        return False
+    # A confirmation ends when the destination is due for renewal, which limits the lag that it allows.
+    until = with_switchover_destination(group.record, node, view.wall_time).destination_until
+    return any(promotion.confirmed_move != identify_move(promotion.term, node, until) for promotion in serving)
 
 
 def prepare(builder: DecisionBuilder, op: Operation, node: str) -> str:

@@ -238,7 +238,8 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.find_candidate(holder) is None
     is_drained = info is not None and info.record.drained
     find_objection = node_selection.find_planned_move_problem if is_drained else node_selection.find_preflight_problem
-    if node is not None and (must_leave or not find_objection(node, group, builder.view)):
+    accepts_lag = bool(group.promotions) and pre_switchover_sync.is_holder_unfit(group, builder.view)
+    if node is not None and (must_leave or accepts_lag or not find_objection(node, group, builder.view)):
         pre_switchover_sync.move_without_loss(builder, name, node, cause)
     elif must_leave:
         return _stop_or_delete(

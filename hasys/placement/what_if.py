@@ -57,6 +57,7 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     node that is being drained.
     """
     view = replace(view, groups={name: _assume_prepared(group, operation, view) for name, group in view.groups.items()})
+    view = replace(view, confirms_moves=False)  # Assume that the destination keeps up.
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.
     builder = evaluate_placement(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
     steps = (step for change in builder.build().changes for step in change.steps if isinstance(step, RecordWrite))

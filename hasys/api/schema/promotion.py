@@ -12,6 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 
 SCORE_ATTRIBUTE = "promotion-score"
 """The stored name of the attribute that agents call ``master-INSTANCE``. It outlasts a change of that name."""
+CONFIRMED_MOVE_PROPERTY = "hasys-confirmed-move"
 INFINITY = 1_000_000
 MAX_ATTRIBUTES = 64
 """The number of cluster properties, and of attributes with one lifetime on one node."""
@@ -67,6 +68,7 @@ def record_of(promotion: pb.Promotion, faults: dict[str, str] | None = None) -> 
         uses_scores=promotion.uses_scores,
         elects=promotion.elects,
         faults=faults or {},
+        confirmed_move=promotion.properties.get(CONFIRMED_MOVE_PROPERTY, ""),
         followed_terms={node: entry.term for node, entry in instances.items()},
     )
 

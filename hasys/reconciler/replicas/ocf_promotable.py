@@ -25,6 +25,7 @@ from hasys.resources.ocf_promotable.commands import NOT_CONNECTED, Mode, Respons
 from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.ocf_promotable.service import RECORD_GROUP, NodeServices, parse_local_record
 from hasys.resources.ocf_promotable.shared_state import GroupState
+from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -92,6 +93,7 @@ class PromotableInstanceManager(ReplicaManager):
             self._describe_group,
             self._report_status,
             reporter.record_event,
+            Quarantine(config.quarantine_index_dir),
         )
         self._instances: dict[Ref, Instance] = {}
         self._removed: dict[Ref, Instance] = {}
@@ -180,6 +182,8 @@ class PromotableInstanceManager(ReplicaManager):
             is_in_maintenance=is_in_maintenance(cache, name, self._node),
             is_requested=bool(assignment.operation) and assignment.node != self._node,
             may_move_here=may_move_to(self._node, group, cache.nodes, cache.groups),
+            destination=group.status.destination,
+            destination_until=group.status.destination_until,
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:

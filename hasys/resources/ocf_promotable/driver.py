@@ -268,6 +268,8 @@ class PromotableDriver(Driver):
     def _take_first_or_forced_term(self, state: pb.Promotion) -> None:
         """Make this node's data authoritative at the first start, or if an operator has given up all other data."""
         is_overruled = self._is_forced and record_of(state).find_obstacle(self._node)
+        if self._is_forced and state.primary != self._node:
+            shared_state.mark_writes_given_up(state.primary)(state)
         if state.term and not is_overruled:
             return
         if state.promoted:

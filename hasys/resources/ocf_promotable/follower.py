@@ -21,6 +21,7 @@ from hasys.resources.ocf_promotable.shared_state import (
     SharedState,
     mark_commits_lost,
     mark_outdated,
+    mark_writes_given_up,
 )
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
@@ -242,6 +243,7 @@ class Follower:
                 "promotable.last_writes_missing", "it has not received the last writes of {node}", node=demotion.node
             )
             self._services.record_event("CommitsGivenUp", self._service.ref, 0, cause)
+            await self._state.change(mark_writes_given_up(demotion.node))
         return True
 
     async def give_up_backlog(self) -> None:

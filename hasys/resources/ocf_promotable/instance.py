@@ -29,8 +29,10 @@ from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.ocf.actions import ActionResult
 from hasys.resources.ocf_promotable import shared_state
 from hasys.resources.ocf_promotable.commands import Mode
+from hasys.resources.ocf_promotable.divergence import DivergedData
 from hasys.resources.ocf_promotable.follower import Follower
 from hasys.resources.ocf_promotable.last_primary import LastPrimary
+from hasys.resources.ocf_promotable.move_check import MoveCheck
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
 from hasys.resources.ocf_promotable.shared_state import Change, GroupState, SharedState, last_sequence, notify
 from hasys.util.files import replace_file
@@ -61,6 +63,8 @@ class Instance:
         self.service = PromotableService(services, resource, self.state)
         self.follower = Follower(services, self.service, self.state, lambda: self.has_primary)
         self._last_primary = LastPrimary(self.node, self.service, self.state, lambda: self.group)
+        self._move_check = MoveCheck(services, self.service, self.state, lambda: self.has_primary)
+        self._diverged_data = DivergedData(services, self.service, self.state)
         if predecessor is None or predecessor.is_finished:
             self.service.load_record()
         self.problem = ""
@@ -109,7 +113,7 @@ class Instance:
                 self._predecessor = None
             async with anyio.create_task_group() as tasks:
                 steps = self._reconcile, self._handle_next_notification, self.follower.check_if_due, self._report_status
-                for step in steps:
+                for step in (*steps, self._move_check.run_step, self._diverged_data.note_promotion):
                     tasks.start_soon(self._repeat, step)
         self._idle.set()
 
@@ -176,6 +180,7 @@ class Instance:
     async def _forget_data(self) -> None:
         with suppress(OSError):
             await self._marker.unlink()
+        await self._diverged_data.forget()
 
     async def _register(self) -> None:
         """Make sure that the store does not take a replaced machine for the one that had the data."""
@@ -283,6 +288,7 @@ class Instance:
             if self.has_primary or self.node not in self.state.record.current:
                 shared_state.mark_stopped(self.node)(state)
 
+        await self._diverged_data.flush()
         await self.announce(notify("pre", "stop", self.node))
         await self.state.change(leave)
         if self.node not in self.state.record.current:
@@ -293,6 +299,7 @@ class Instance:
         self._is_starting = True
         try:
             await self._prepare_start()
+            await self._diverged_data.preserve()
             if self.has_primary:
                 await self._while_primary_lasts(self._start_and_follow)
             elif self._is_cold_start:
@@ -427,6 +434,8 @@ class Instance:
             await self._while_primary_lasts(partial(self._follow_new_primary, notification))
 
     async def _follow_new_primary(self, notification: pb.PromotionNotification) -> None:
+        if await self._diverged_data.is_at_risk():
+            return  # An instance that does not follow is restarted, and its files are copied while it is stopped.
         result = await self.service.notify(notification)
         if result.code != ExitCode.SUCCESS:
             raise TemporaryError(result.cause)
@@ -450,7 +459,7 @@ class Instance:
         local, record = self.service.local, self.state.record
         if local.is_fenceable and local.is_running:
             return "Primary" if record.is_serving and record.primary == self.node else "Promoting", ""
-        if problem := self.problem or self.follower.fault:
+        if problem := self.problem or self.follower.fault or self._move_check.fault:
             return "Broken", problem
         if self._is_starting:
             return "Starting", ""

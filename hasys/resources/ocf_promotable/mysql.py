@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 from hasys.api.schema.kinds.ocf_resource import is_standard_agent
 from hasys.model.coded_messages import msg, program_output
@@ -52,6 +53,20 @@ def primary_start_options(agent: str) -> str:
         # This selects the recovery before 10.6.19 and 10.11.9. The agent turns it on again after the start.
         options += " --loose-rpl-semi-sync-slave-enabled=OFF"
     return options
+
+
+def list_data_files(parameters: Mapping[str, str]) -> dict[str, Path]:
+    """Return the data directory, and the binary logs outside it. Block, and raise ``OSError`` or ``HasysError``."""
+    if not parameters.get("datadir"):
+        return {}
+    files = {"data": Path(parameters["datadir"]).resolve()}
+    sections = "mysqld", "server", "mariadb", "mariadbd"
+    argv = "my_print_defaults", f"--defaults-file={parameters.get('config', '')}", *sections
+    options = commands.run(argv, timeout=QUERY_TIMEOUT_SECONDS, environment={"PATH": SYSTEM_PATH}).stdout
+    for name in re.findall(r"--log[-_]bin=(/\S+)", f"{options} {parameters.get('additional_parameters', '')}")[-1:]:
+        if not (base := Path(name).resolve()).is_relative_to(files["data"]):
+            files |= {f"binlog/{log.name}": log for log in sorted(base.parent.glob(f"{base.stem}.*"))}
+    return files
 
 
 def _parse_position(position: str) -> dict[str, int]:

@@ -40,6 +40,7 @@ from hasys.resources.ocf_promotable.commands import Call, Mode, Response
 from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes, resource_lists
 from hasys.resources.ocf_promotable.shared_state import GroupState, Sender, SharedState
 from hasys.util import stop_markers
+from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -68,6 +69,7 @@ class NodeServices:
     report_status: Callable[[Ref, str, str], None]
     """Report the state of an instance, with a message."""
     record_event: Callable[[str, Ref, int, str], None]
+    quarantine: Quarantine
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,8 @@ OUTDATED, CURRENT, RESTARTED = (
     pb.PromotableInstance.Current,
     pb.PromotableInstance.Restarted,
 )
+GIVEN_UP_ATTRIBUTE = "hasys-given-up-term"
+"""The permanent node attribute with the last term in which the node was the primary, and its writes were given up."""
 
 Change = Callable[[pb.Promotion], None]
 Sender = Callable[[api_pb2.ChangePromotionRequest], Awaitable[api_pb2.ChangePromotionResponse]]
@@ -46,6 +48,9 @@ class GroupState:
     """Whether the group would move to this node without an operator, if it failed on its holder."""
     is_requested: bool = False
     """Whether an operator's command has stopped the group, or has assigned it to another node."""
+    destination: str = ""
+    """The node to which a planned move is being prepared, or ""."""
+    destination_until: int = 0
 
 
 class SharedState:
@@ -175,6 +180,16 @@ def mark_commits_lost(node: str) -> Change:
         standbys = (record.current | record.restarted) - {state.primary}
         for name in standbys if node in standbys else (node,):
             mark_outdated(name)(state)
+
+    return change
+
+
+def mark_writes_given_up(node: str) -> Change:
+    """Return the change that makes a former primary quarantine its data before it follows the next one."""
+
+    def change(state: pb.Promotion) -> None:
+        if node in state.instances:
+            state.instances[node].forever_attributes[GIVEN_UP_ATTRIBUTE] = str(state.instances[node].term)
 
     return change
 

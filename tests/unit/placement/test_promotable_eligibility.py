@@ -9,12 +9,14 @@ import pytest
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
-from hasys.model.promotion_record import PromotionRecord
+from hasys.model.promotion_record import PromotionRecord, identify_move
 from hasys.placement import node_selection, promotable_eligibility
+from hasys.placement.decide import evaluate_placement
 from hasys.placement.replicated_data.promotable import Promotable
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message
+from tests.support.placement.builders import with_changes
 from tests.support.placement.directories import decide_for, make_group, make_view
 
 pytestmark = proves("K4")
@@ -112,3 +114,27 @@ def test_status_names_the_way_out_if_only_a_lost_node_has_the_data(current: froz
     group = group_with(replace(SERVING, current=current), holder="")
     text = promotable_eligibility.describe("db", group, make_view(group, unreachable="n1"))
     assert has_message(text, "promotable.waiting_for_successor", names="n1", group="shop", node="n2") == is_blocked
+
+
+def place(group: Group, wall_time: float = 0.0, **holder_changes: object) -> Group:
+    view, holder = make_view(group), group.assignment.node
+    nodes = {**view.nodes, holder: with_changes(view.nodes[holder], **holder_changes)}
+    return evaluate_placement(replace(view, nodes=nodes, wall_time=wall_time)).groups["shop"]
+
+
+@pytest.mark.parametrize("is_drain", [True, False], ids=["drain", "failback"])
+@pytest.mark.parametrize(("lag", "holder"), [(1, "n1"), (6, "n2")])
+def test_planned_move_needs_a_recent_confirmation(is_drain: bool, lag: float, holder: str) -> None:
+    record = replace(SERVING, primary="n2")
+    group = replace(group_with(record, holder="n2"), failback=None if is_drain else 0.0)
+    waiting = place(group, drained=is_drain).record
+    assert (waiting.assignment.node, waiting.destination) == ("n2", "n1")
+    record = replace(record, confirmed_move=identify_move(record.term, "n1", waiting.destination_until))
+    group = replace(group, record=replace(waiting, phase=Phase.RUNNING), promotions={"db": record})
+    assert place(group, lag, drained=is_drain).assignment.node == holder
+
+
+@pytest.mark.parametrize(("disk_failed", "holder"), [(False, "n1"), (True, "n2")])
+def test_lagging_standby_takes_over_from_a_drained_node_only_after_a_fault(disk_failed: bool, holder: str) -> None:
+    group = group_with(replace(SERVING, faults={"n2": "lags"}))
+    assert place(group, drained=True, disk_failed=disk_failed).assignment.node == holder

@@ -12,14 +12,21 @@ import pytest
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources.ocf_promotable import positions
 from hasys.resources.ocf_promotable.follower import Follower
+from hasys.resources.ocf_promotable.move_check import MoveCheck
 from hasys.resources.ocf_promotable.mysql import ReplicaStatus
-from hasys.resources.ocf_promotable.shared_state import GroupState, SharedState
+from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, GroupState, SharedState
 from hasys.util import async_commands, waiting
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
+
+
+async def send(request: api_pb2.ChangePromotionRequest) -> api_pb2.ChangePromotionResponse:
+    request.promotion.revision += 1
+    version = request.promotion.revision
+    return api_pb2.ChangePromotionResponse(changed=True, promotion=request.promotion, resource_version=version)
 
 
 def redis_service() -> AsyncMock:
@@ -52,9 +59,6 @@ async def test_standby_waits_for_the_last_position(
 
     async def query(parameters: object) -> str:
         return "a:100" if waiting.clock.loop_time() >= arrives_at else "a:99"
-
-    async def send(request: api_pb2.ChangePromotionRequest) -> api_pb2.ChangePromotionResponse:
-        return api_pb2.ChangePromotionResponse(changed=True, promotion=request.promotion, resource_version=1)
 
     monkeypatch.setattr(positions, "_query_redis", query)
     state = SharedState("n2", service.resource, send)
@@ -106,10 +110,34 @@ async def test_automatic_move_waits_and_then_announces_the_loss(
         return "a:100" if waiting.clock.loop_time() >= arrives_at else "a:99"
 
     monkeypatch.setattr(positions, "_query_redis", query)
-    state = SharedState("n2", service.resource, AsyncMock())
+    promotion.instances["n1"].term = 2
+    state = SharedState("n2", service.resource, send)
     services = Mock(node="n2", get_group=lambda _: GroupState(holder=holder))
     demotion = pb.PromotionNotification(type="post", operation="demote", node="n1", term=2)
     await Follower(services, service, state, lambda: False).finish(demotion)
     assert "n2" in state.record.successors
     assert await positions.has_received(service, "a:100") is (lag < math.inf)
     assert [call.args[0] for call in services.record_event.call_args_list] == ["CommitsGivenUp"] * is_lost
+    assert (GIVEN_UP_ATTRIBUTE in state.instance("n1").forever_attributes) is is_lost
+
+
+async def test_destination_reports_its_lag_until_it_has_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    primary, standby = redis_service(), redis_service()
+    promotion, current = primary.resource.status.promotion, pb.PromotableInstance.Current
+    promotion.term, promotion.primary, promotion.promoted = 2, "n1", True
+    promotion.instances["n1"].data = promotion.instances["n2"].data = current
+    state, group = SharedState("n1", primary.resource, send), GroupState(destination="n2", destination_until=20)
+    sender = MoveCheck(Mock(node="n1", get_group=lambda _: group), primary, state, lambda: False)
+    receiver = MoveCheck(Mock(node="n2"), standby, state, lambda: True)
+
+    async def observe(written: str, received: str) -> tuple[str, bool]:
+        reader = AsyncMock(side_effect=lambda service: written if service is primary else received)
+        monkeypatch.setattr(positions, "read_written", reader)
+        async for _ in waiting.Attempts(40, 1):
+            await sender.run_step()
+            await receiver.run_step()
+        return state.record.confirmed_move, has_message(receiver.fault, "promotable.behind_primary", node="n1")
+
+    assert await observe("a:100", "a:99") == ("", True)
+    assert "n2" in state.record.successors
+    assert await observe("b:5", "b:5") == ("2 n2 20", False)

@@ -30,6 +30,7 @@ from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.ocf_promotable.service import NodeServices
 from hasys.resources.ocf_promotable.shared_state import GroupState
 from hasys.util import stop_markers
+from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -77,6 +78,7 @@ class Node:
         self.services = NodeServices(
             name, self.base, self.records, self.outputs, self.directory / "data", self.server, cluster.tasks,
             cluster.send, lambda _: cluster.group, self._report, lambda *event: cluster.events.append(str(event)),
+            Quarantine(self.directory / "quarantine"),
         )  # fmt: skip
         self.instance = Instance(self.services, self.localize(cluster.resource))
 

@@ -1,0 +1,118 @@
+"""Quarantine the files of Redis or MariaDB before the instance follows a primary that may lack its writes.
+
+Redis replaces its data when it follows a primary, and MariaDB rolls back its last commits when it starts as a replica.
+An ordinary failover makes no copy. A recovery or an accepted loss does, because the gap can be of any length.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError
+from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.resources.driver import TemporaryError
+from hasys.resources.ocf_promotable import mysql, redis
+from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
+from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, OUTDATED, SharedState
+from hasys.util.files import replace_file
+from hasys.util.quarantine import Origin
+
+log = logging.getLogger(__name__)
+
+
+class DivergedData:
+    """The data of the instance on this node, as far as it may exist nowhere else."""
+
+    def __init__(self, services: NodeServices, service: PromotableService, state: SharedState) -> None:
+        self._services, self._service, self._state, self._node = services, service, state, services.node
+        self._note = services.data_directory / f"{service.resource.metadata.uid}.term"
+        """The file with "promoted TERM" or "kept TERM". A recovery can discard the store's record of a promotion."""
+        self._waiver = anyio.Path(self._note.with_suffix(".discard"))
+        """The file with which an operator lets the instance follow without a copy, once."""
+        self._noted_term = 0
+        self._is_redis = redis.is_redis(service.resource.spec.agent)
+
+    async def note_promotion(self) -> None:
+        """Remember that the instance is promoted. The promotion does not wait for this, or depend on it."""
+        term = self._state.instance(self._node).term
+        if self._service.local.is_fenceable and term != self._noted_term:
+            self._noted_term = term
+            try:
+                await self._write_note(f"promoted {term}")
+            except OSError as error:
+                log.warning("%s: cannot record the promotion: %s", self._service.ref, error)
+
+    async def is_at_risk(self) -> bool:
+        """Return whether the instance must not follow a primary before :meth:`preserve` has run."""
+        if not (self._is_redis or mysql.is_mysql(self._service.resource.spec.agent)):
+            return False
+        note = ""
+        with suppress(FileNotFoundError):
+            note = await anyio.Path(self._note).read_text("ascii", "replace")
+        own, primary = self._state.instance(self._node), self._state.record.primary
+        if primary == self._node or (not primary and own.data != OUTDATED):
+            return False
+        if (promoted := note.removeprefix("promoted ")).isdecimal() and int(promoted) > own.term:
+            return True
+        return 0 < own.term < self._first_safe_term and note != f"kept {self._first_safe_term}"
+
+    @property
+    def _first_safe_term(self) -> int:
+        """The first term after the last recovery, and after the last loss of this instance's writes."""
+        record, own = self._state.record, self._state.instance(self._node)
+        # A primary that has served through a recovery keeps its earlier term, and lacks nothing.
+        term = record.followed_terms.get(record.primary) or record.term
+        recovered = term - term % RECOVERY_JUMP if own.data == OUTDATED else 0
+        return max(recovered, int(own.forever_attributes.get(GIVEN_UP_ATTRIBUTE, "0")) + 1)
+
+    async def flush(self) -> None:
+        """Write data that is at risk to disk, before the instance stops. Raise ``TemporaryError`` on failure."""
+        try:
+            if self._is_redis and await self.is_at_risk() and not await self._waiver.exists():
+                await redis.save(await self._service.load_parameters())
+        except (HasysError, OSError) as error:
+            raise self._explain_hold(error) from None
+
+    async def preserve(self) -> None:
+        """Copy the files of the stopped instance if they are at risk. Raise ``TemporaryError`` on failure."""
+        try:
+            if await self.is_at_risk():
+                term = self._first_safe_term
+                if not await self._waiver.exists():
+                    await to_thread.run_sync(self._copy_files, await self._service.load_parameters())
+                await self._write_note(f"kept {term}")
+                await self._waiver.unlink(missing_ok=True)
+        except (HasysError, OSError) as error:
+            raise self._explain_hold(error) from None
+
+    async def forget(self) -> None:
+        with suppress(OSError):
+            await anyio.Path(self._note).unlink()
+
+    def _copy_files(self, parameters: dict[str, str]) -> None:
+        files: dict[str, Path] = (redis.list_data_files if self._is_redis else mysql.list_data_files)(parameters)
+        if files:
+            ref, reason = self._service.ref, msg("promotable.diverged", "it may have writes that the new primary lacks")
+            origin = Origin(ref.kind, ref.group, ref.name, str(next(iter(files.values()))), reason)
+            self._services.quarantine.copy(origin, files, self._services.data_directory / "quarantine")
+
+    async def _write_note(self, text: str) -> None:
+        await to_thread.run_sync(replace_file, self._note, text.encode())
+
+    def _explain_hold(self, error: Exception) -> TemporaryError:
+        return TemporaryError(
+            msg(
+                "promotable.held_for_quarantine",
+                "it may have writes that the new primary lacks, and does not follow it until they are quarantined: "
+                "{error}; to give them up instead, run 'touch {path}' on {node}",
+                error=error,
+                path=str(self._waiver),
+                node=self._node,
+            )
+        )

@@ -1,0 +1,88 @@
+"""Test when the files of a promotable instance are quarantined before it follows a primary."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import anyio
+import pytest
+
+from hasys.api.schema.kinds import Ref
+from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.resources.driver import TemporaryError
+from hasys.resources.ocf_promotable import mysql
+from hasys.resources.ocf_promotable.divergence import DivergedData
+from hasys.resources.ocf_promotable.shared_state import SharedState, mark_writes_given_up
+from hasys.util import quarantine
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import pattern
+
+pytestmark = pytest.mark.anyio
+RECOVERED = RECOVERY_JUMP + 3
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+def open_data(directory: Path, own_term: int, primary_term: int, *, is_given_up: bool = False) -> DivergedData:
+    """Return the data of an outdated Redis on n1, as a new agent sees it."""
+    (directory / "redis.conf").write_text(f"dir /nowhere\ninclude {directory}/*.local\n")
+    (directory / "redis.local").write_text(f'dir "{directory}"\ndbfilename own.rdb\n')
+    (directory / "own.rdb").write_text("writes")
+    resource = pb.OcfResource(metadata={"uid": "1"}, spec={"agent": "ocf:heartbeat:redis"})
+    state = resource.status.promotion
+    state.term, state.primary = RECOVERED, "n2"
+    state.instances["n1"].term, state.instances["n2"].term = own_term, primary_term
+    if is_given_up:
+        mark_writes_given_up("n1")(state)
+    service = AsyncMock(resource=resource, ref=Ref("OcfResource", "cache", "server"))
+    service.load_parameters.return_value = {"config": str(directory / "redis.conf")}
+    services = Mock(node="n1", data_directory=directory, quarantine=quarantine.Quarantine(directory / "index"))
+    return DivergedData(services, service, SharedState("n1", resource, AsyncMock()))
+
+
+def read_copies(directory: Path) -> list[str]:
+    return [(entry.location / "own.rdb").read_text() for entry in quarantine.Quarantine(directory / "index").entries()]
+
+
+@pytest.mark.parametrize(
+    ("promoted_term", "own_term", "primary_term", "is_given_up", "copies"),
+    [
+        pytest.param(2, 2, 3, False, 0, id="ordinary failover"),
+        pytest.param(2, 2, 3, True, 1, id="accepted loss"),
+        pytest.param(0, 2, RECOVERED, False, 1, id="recovery"),
+        pytest.param(0, 2, 2, False, 0, id="the primary has served through a recovery"),
+        pytest.param(0, 0, RECOVERED, False, 0, id="new node"),
+        pytest.param(RECOVERED, 2, 2, False, 1, id="promoted in a history that has yielded"),
+    ],
+)
+async def test_data_that_may_exist_nowhere_else_is_copied_once(
+    tmp_path: Path, promoted_term: int, own_term: int, primary_term: int, is_given_up: bool, copies: int
+) -> None:
+    await open_data(tmp_path, promoted_term, 0).note_promotion()
+    for _ in range(2):
+        await open_data(tmp_path, own_term, primary_term, is_given_up=is_given_up).preserve()
+    assert read_copies(tmp_path) == ["writes"] * copies
+
+
+async def test_instance_without_space_is_held_until_an_operator_gives_up_its_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: False)
+    data, waiver = open_data(tmp_path, 2, RECOVERED), anyio.Path(tmp_path / "1.discard")
+    with pytest.raises(TemporaryError, match=pattern("promotable.held_for_quarantine", path=str(waiver))):
+        await data.preserve()
+    assert await data.is_at_risk()
+    await waiver.touch()
+    await data.preserve()
+    assert (await data.is_at_risk(), await waiver.exists(), read_copies(tmp_path)) == (False, False, [])
+
+
+def test_binary_logs_outside_the_data_directory_are_included(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.util.commands.run", Mock(return_value=Mock(stdout=f"--log_bin={tmp_path}/bin.log\n")))
+    for name in ("bin.000001", "error.log"):
+        (tmp_path / name).touch()
+    assert list(mysql.list_data_files({"datadir": str(tmp_path / "mysql")})) == ["data", "binlog/bin.000001"]
