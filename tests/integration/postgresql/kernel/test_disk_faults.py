@@ -132,6 +132,7 @@ async def test_primary_with_a_full_disk_fails_over_without_a_restart_loop(pair: 
 
 
 @pytest.mark.deep
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("fails_over", [False, True])
 async def test_full_wal_disk_recovers_when_the_archive_returns(pair: Environment, fails_over: bool) -> None:
     first, second = pair.nodes
