@@ -26,7 +26,9 @@ from tests.support.lab.environment import (
     FailoverEnv,
     Scenario,
     lab_or_skip,
+    pause,
 )
+from tests.support.lab.faults import processes
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.messages import english, has_message, pattern
 
@@ -184,9 +186,22 @@ def test_hung_guard_loses_its_groups_and_is_replaced(scenario: Scenario) -> None
     scenario.env.machine(scenario.active).freeze("guard")
     scenario.env.wait_holder(scenario.standby)
     scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
-    until(lambda: restart_count(scenario, "guard") > before, 20, "systemd to kill the guard that hangs")
+    until(lambda: restart_count(scenario, "guard") > before, 20, "the agent to kill the guard that hangs")
     assert scenario.env.settle() == scenario.standby, "whole again, without anybody's help"
     assert unit_state(scenario, scenario.active) != "active"
+
+
+@pytest.mark.deep
+def test_long_stun_of_all_machines_restarts_neither_the_guard_nor_the_unit(scenario: Scenario) -> None:
+    def observe() -> object:
+        return restart_count(scenario, "guard"), scenario.env.machine(scenario.active).processes("47182")
+
+    before = observe()
+    with processes.stunned(*map(scenario.env.machine, scenario.env.cluster.members)):
+        pause(30)
+    scenario.env.settle()
+    scenario.wait_for_event("GroupRestored", timeout=30)
+    assert observe() == before
 
 
 def test_unit_runs_only_on_active_and_is_restarted_only_by_hasys(scenario: Scenario) -> None:
