@@ -17,13 +17,19 @@ class Control:
     def __init__(self, cluster: Cluster, node: str, workloads: Sequence[Workload]) -> None:
         name, data = f"solo-{node}", cluster.lab.record.data
         (cluster.folder / name).mkdir()  # This becomes its system disk.
-        script = data / f"{name}.boot"
-        script.touch()
-        self.machine = cluster.lab.machine(name, _HOST_OFFSET + cluster.machine(node).spec.host, ("sh", str(script)))
-        commands = [shlex.join(workload.install_unclustered(self.machine)) for workload in workloads]
-        script.write_text("".join(f"while :; do {command}; sleep 1; done &\n" for command in commands) + "wait\n")
+        self._script, self._workloads = data / f"{name}.boot", workloads
+        self._script.touch()
+        host = _HOST_OFFSET + cluster.machine(node).spec.host
+        self.machine = cluster.lab.machine(name, host, ("sh", str(self._script)))
         self._logs = {workload.name: data / f"acknowledged-{workload.name}-{name}" for workload in workloads}
-        for workload in workloads:
+
+    def install(self) -> None:
+        """Install and start the services. Several controls may do this at once."""
+        commands = [shlex.join(workload.install_unclustered(self.machine)) for workload in self._workloads]
+        self._script.write_text("".join(f"while :; do {line}; sleep 1; done &\n" for line in commands) + "wait\n")
+
+    def start_clients(self) -> None:
+        for workload in self._workloads:
             workload.start_client(self._logs[workload.name], self.machine.address())
 
     def acknowledgements(self, workload: Workload) -> list[float]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -202,8 +203,14 @@ def running_world(
         cluster.apply("".join(workload.manifest() for workload in workloads))
         for workload in workloads:
             workload.start_clients()
-        world = World(cluster, topology, workloads, Manager(cluster), log, router=router, arbiter=arbiter)
+        controls = {node: Control(cluster, node, workloads) for node in cluster.nodes if with_controls}
+        with ThreadPoolExecutor() as pool:
+            installations = [pool.submit(control.install) for control in controls.values()]
+            manager = Manager(cluster)
+        for control, installation in zip(controls.values(), installations, strict=True):
+            installation.result()
+            control.start_clients()
+        world = World(cluster, topology, workloads, manager, log, router=router, arbiter=arbiter, controls=controls)
         if with_controls:
-            world.controls = {node: Control(cluster, node, workloads) for node in cluster.nodes}
             world.watch = lab.watch([workload.addresses["home"] for workload in workloads], ("n1", "n2"))
         yield world
