@@ -20,10 +20,13 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.async_commands import CommandRunner
 from hasys.util.commands import UNTIL_STALLED, CommandHung
 
-PROBE_SECONDS = 5.0
+PROBE_SECONDS = 3.0
 """The interval between probes of a responsive disk."""
-HUNG_AFTER_SECONDS = 30.0
-"""The time without any completed write after which a disk counts as hung."""
+HUNG_AFTER_SECONDS = 15.0
+"""The time without any completed write after which a disk counts as hung.
+
+It is doubled for a disk without a counter, which may be completing other writes.
+"""
 _PROBE_SCRIPT = 'touch -- "$1"; exec sync -- "$1"'
 """The probe updates the timestamp of a directory, so it creates no file among the data.
 
@@ -87,11 +90,12 @@ class WriteProbe:
     async def _detect_hang(self, device: str, directory: str, on_change: Callable[[], None]) -> None:
         """Mark the disk as hung if it completes no write at all while a probe is pending."""
         since, before = anyio.current_time(), completed_writes(device)
+        limit = HUNG_AFTER_SECONDS if before else 2 * HUNG_AFTER_SECONDS
         while True:
             await anyio.sleep(HUNG_AFTER_SECONDS / 30)
             if (count := completed_writes(device)) != before:
                 since, before = anyio.current_time(), count
-            elif anyio.current_time() >= since + HUNG_AFTER_SECONDS and directory not in self._hung_dirs:
+            elif anyio.current_time() >= since + limit and directory not in self._hung_dirs:
                 self._hung_dirs.add(directory)
                 on_change()
 
