@@ -41,7 +41,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
-from hasys.config import GATEWAY, SAFE
+from hasys.config import GATEWAY, SAFE, TAKEOVER_POLICIES
 from hasys.config.policy_mode import Mode
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
@@ -624,7 +624,7 @@ class Grantor(PossibleHolders):
             raise DatagramRefused("unknown-node")
         is_third, is_outdated = keepalive.node in self._third_members, self._is_mode_outdated(keepalive)
         follows_mode = self._has_third_voter if is_third else _mode_of(keepalive) in self._accepted_modes
-        is_off = keepalive.node in assignments.fenced and not is_outdated
+        is_off = keepalive.node in assignments.fenced
         if proof is not None and is_off and self._must_dismiss(keepalive, proof, follows_mode=follows_mode):
             return Grant(
                 self.cluster, self.leader, proof.term, keepalive.node, keepalive.seq, keepalive.nonce, proof.applied,
@@ -662,6 +662,8 @@ class Grantor(PossibleHolders):
 
         If it failed again before its store could vote, the only voter would need another confirmation.
         """
+        if self._is_mode_outdated(keepalive):
+            return keepalive.policy in TAKEOVER_POLICIES  # An empty grant would arm the policy that the cluster left.
         if not proof.is_only_voter or self._has_third_voter or self.freed_by is ReassignmentCondition.EXPIRY:
             return False
         may_be_active = keepalive.confirmed or keepalive.held or keepalive.overrides or keepalive.lingering

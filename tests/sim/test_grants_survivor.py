@@ -15,6 +15,7 @@ import pytest
 from hasys.config.policy_mode import DISARMED, Mode
 from hasys.lease.grantor import Grantor
 from hasys.lease.leader_view_of_guards import LeadershipProof
+from hasys.lease.policy_change import TOKENS_MODE, PolicyRecord
 from hasys.lease.wire import Grant, KeepAlive
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.gateway_scenario import GatewayScenario
@@ -175,6 +176,19 @@ def test_node_that_has_missed_a_policy_change_gives_up_its_token() -> None:
     pair.start_guard("n1", wiped=True)
     pair.assert_stays_active("n2", 12.0)
     assert not pair.disks["n1"]
+
+
+def test_node_that_has_missed_a_new_witness_is_not_armed() -> None:
+    pair = start("arbiter")
+    continue_on_n2(pair)
+    guard = pair.machines["n2"].guard
+    guard.holder.set_mode(TOKENS_MODE, guard.time())
+    pair.stores["n2"].grantor.follow(PolicyRecord(TOKENS_MODE, 3), pair.nodes)
+    pair.start_guard("n1", wiped=True)
+    pair.assert_stays_active("n2", 4.0)
+    assert pair.machines["n1"].guard.holder.is_disarmed
+    pair.cut_link()
+    pair.assert_stays_active("n2", 12.0)
 
 
 def stop_on_n1_without_a_leader(policy: str, seed: int = 0) -> Any:
