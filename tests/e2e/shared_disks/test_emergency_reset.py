@@ -69,9 +69,15 @@ def test_switchover_with_stuck_disk_is_rolled_back_and_names_the_holder(env: Stu
 
 
 def test_isolated_node_resets_itself_before_standby_mounts_disk(env: StuckDiskCluster) -> None:
+    machine = env.cluster.machine(env.active)
+    # A lab machine counts as on until the host has dismantled its namespaces, which takes no time in a real reset.
+    # The death of an unrelated process therefore marks the reset.
+    bystander = machine.spawn("sleep", "3600")
+    until(lambda: machine.processes("3600"), 10, "the unrelated process to start")
     env.cluster.lab.partition([env.active], [env.standby, "w"])
-    until(lambda: not env.cluster.machine(env.active).on, 20, f"{env.active} to end itself")
+    bystander.wait(20)
     reset_at = datetime.now(UTC)
+    until(lambda: not machine.on, 20, f"{env.active} to end itself")
     until(lambda: env.cluster.group("web").get("active") == env.standby, 20, f"{env.standby} to run it")
     events = json.loads(env.cluster.hasys("events", "-g", "web", "-o", "json"))
     granted_at = max(e["time"] for e in events if e["reason"] == "GroupGranted" and e["node"] == env.standby)
