@@ -20,7 +20,7 @@ from hasys.model.node_fault import NodeFault
 _NO_SPACE = os.strerror(errno.ENOSPC)
 LEADERLESS_TTLS, LEADERLESS_SECONDS = 2, 3.0
 """A node yields only if no leader has answered for both of these times, because a leader moves groups gracefully."""
-PATIENCE_TTLS = 10
+TIMEOUT_TTLS = 10
 """The time after which a node withdraws a yield on which its peer has not acted, and tries the group again."""
 
 
@@ -110,7 +110,7 @@ class StepAside:
             if can_retry and policy.is_yield_ignored(group, now)
         }
         for group, since in self._ignored_since.items():
-            if now - since >= PATIENCE_TTLS * self._deps.holder.ttl:
+            if now - since >= TIMEOUT_TTLS * self._deps.holder.ttl:
                 policy.yields.end(group)
                 policy.interrupted.add(group)
 
