@@ -2,7 +2,7 @@
 
 The survivor has every committed entry, because a commit needs both nodes. Its store rewrites its log so that the state
 names no data on the lost node. The new machine starts with an empty log that may vote. It can elect only the survivor,
-and until it does, the survivor has no leader, exactly as before. See
+and until it does, the survivor has no leader, unless it was the only voter. See
 docs/development/decisions/0050-replacing-a-lost-peer.md.
 """
 
@@ -99,6 +99,9 @@ def _rewrite_log(config: NodeConfig, directory: LogDirectory, request: Replaceme
     membership = Membership(
         (config.me, request.peer), frozenset(), secrets.randbits(63) | 1, members.current.generation
     )
+    if request.peer.name in members.current.left_behind:  # The survivor keeps its quorum while it waits.
+        absent, term = frozenset({request.peer.name}), members.current.survivor_term
+        membership = replace(membership, learners=absent, left_behind=absent, survivor_term=term)
     data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
     begin = histories_pb2.History(index=index, term=journal.term + 1, snapshot=data)
     transition = histories_pb2.Todo(name=f"before-replacement-{request.generation}", begin=begin)

@@ -35,7 +35,7 @@ def replace_peer(
     """Replace the lost peer of the node ``config``, or resume that, and wait until the new machine has its replicas."""
     _check_request(config, old, new)
     try:
-        if not (peer_replacement.is_in_progress(config, new.member) and grpc_event_loop.run(_has_quorum())):
+        if not (peer_replacement.is_in_progress(config, new.member) and grpc_event_loop.run(_has_joined(old))):
             plan = peer_replacement.plan_replacement(config, new)
             _confirm(plan, confirmed=confirmed, accept_loss=accept_loss)
             if not confirmed:  # The peer may have returned, or a group may have stopped, while the prompt was open.
@@ -123,17 +123,18 @@ def _confirm(plan: ReplacementPlan, *, confirmed: bool, accept_loss: bool) -> No
     click.confirm(translate(question, err=True), abort=True, err=True)
 
 
-async def _has_quorum() -> bool:
+async def _has_joined(peer: str) -> bool:
     with suppress(HasysError):
         async with cluster_connection.connect() as client:
-            return (await client.status()).cluster.quorum
+            if (await client.status()).cluster.quorum:  # A survivor can have quorum alone.
+                return any(view.name == peer and view.state != "Joining" for view in (await client.members()).members)
     return False
 
 
 async def _finish(peer: str, timeout: float) -> None:
     echo(msg("peer_replacement.waiting", "waiting for {node} to join ...", node=peer))
     async for _ in Attempts(timeout, POLL_SECONDS):
-        if await _has_quorum():
+        if await _has_joined(peer):
             break
     else:
         raise TimedOut(
