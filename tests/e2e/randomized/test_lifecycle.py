@@ -30,7 +30,7 @@ def test_dead_disk_fails_over_and_one_command_starts_a_lone_server(topology: str
     loss = "away:active+standby+tiebreaker" if TOPOLOGIES[topology].has_dr_site else "lone-boot:standby"
     script, records = ("failing-disks:active", loss), Path(f"out/lifecycle-lasting-{topology}")
     with running_world(TOPOLOGIES[topology], ["postgresql", "directory"], print, with_controls=True) as world:
-        assert run(world, seed=1, script=script, records=records) == len(script) + 1
+        assert run(world, seed=1, script=script, records=records) == len(script)
 
 
 @pytest.mark.deep

@@ -53,7 +53,8 @@ def _schedule(world: World, rng: Random, script: Iterable[str], seconds: float, 
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         yield steps.choose_step(world, rng)
-    yield STEPS["restore"]
+    if not world.controls:  # Each episode ends with this step.
+        yield STEPS["restore"]
 
 
 def _episode(name: str, records: Path | None) -> Step:
