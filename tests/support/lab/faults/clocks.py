@@ -17,6 +17,7 @@ from tests.support.lab.instrumented import Lab
 
 SOURCE = r"""
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -31,8 +32,11 @@ static long long offset(void) {
     close(fd);
     return got > 0 ? atoll(text) : 0;
 }
+/* The C library reads the clock without a system call. Earlier constructors must do without it. */
+static int (*original)(clockid_t, struct timespec *);
+__attribute__((constructor)) static void find_original(void) { original = dlsym(RTLD_NEXT, "clock_gettime"); }
 int clock_gettime(clockid_t id, struct timespec *t) {
-    int failed = syscall(SYS_clock_gettime, id, t);
+    int failed = original ? original(id, t) : syscall(SYS_clock_gettime, id, t);
     if (!failed && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) t->tv_sec += offset();
     return failed;
 }
@@ -59,7 +63,7 @@ def build_clock_library(directory: Path) -> Path | None:
         return None
     source, library = directory / "clock.c", directory / "clock.so"
     source.write_text(SOURCE)
-    subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source], check=True)
+    subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
     return library
 
 
