@@ -76,9 +76,12 @@ class Watch(Instrument):
 
     def asked(self, address: str, since: float = 0.0) -> dict[str, list[Question]]:
         """Return the requests for one address, by machine."""
+        return self._by_machine(address, self.questions(since))
+
+    def _by_machine(self, address: str, questions: Sequence[Question]) -> dict[str, list[Question]]:
         address_index = self._addresses.index(address)
         by_machine: dict[str, list[Question]] = defaultdict(list)
-        for q in self.questions(since):
+        for q in questions:
             if q.target >> 8 == address_index:
                 by_machine[self._machines[q.target & 255]].append(q)
         return dict(by_machine)
@@ -97,7 +100,8 @@ class Watch(Instrument):
 
     def overlaps(self, since: float = 0.0) -> list[Overlap]:
         """Return every interval in which two machines held the same address."""
-        return [o for a in self._addresses for o in overlaps(self.asked(a, since))]
+        questions = self.questions(since)
+        return [o for a in self._addresses for o in overlaps(self._by_machine(a, questions))]
 
     def assert_never_two(self, since: float = 0.0) -> None:
         """Raise :class:`AssertionError`, with the machines and durations, if two machines ever held the same

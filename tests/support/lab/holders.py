@@ -54,6 +54,8 @@ class HolderMonitor:
     """The monitors that track a resource. A fixture checks them after each test, and removes the closed ones."""
 
     def __init__(self, machines: Mapping[str, Machine]) -> None:
+        self.bystanders: Collection[str] = ()
+        """The machines that run no agent and therefore need no samples."""
         self._machines = machines
         self._resources: tuple[ExclusiveResource, ...] = ()
         self._histories: defaultdict[tuple[ExclusiveResource, str], UsageHistory] = defaultdict(UsageHistory)
@@ -106,6 +108,8 @@ class HolderMonitor:
     def _sample_loop(self) -> None:
         while not self._stop.wait(SAMPLE_SECONDS):
             for name, machine in list(self._machines.items()):
+                if name in self.bystanders:
+                    continue
                 began = time.monotonic()
                 markers = self._read_markers(machine) if machine.on else {}
                 finished = time.monotonic()

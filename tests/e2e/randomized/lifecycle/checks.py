@@ -22,13 +22,15 @@ class Violation(AssertionError):
     """hasys broke one of its guarantees."""
 
 
-def eventually(obstacle: Callable[[], str], description: str, timeout: float = SETTLE_TIMEOUT_SECONDS) -> None:
+def eventually(
+    obstacle: Callable[[], str], description: str, timeout: float = SETTLE_TIMEOUT_SECONDS, interval: float = 0.5
+) -> None:
     """Poll until ``obstacle`` returns an empty string. Raises :class:`Violation` with its last answer."""
     deadline = time.monotonic() + timeout
     while problem := obstacle():
         if time.monotonic() > deadline:
             raise Violation(f"{description} within {timeout:g} s: {problem}")
-        time.sleep(0.5)
+        time.sleep(interval)
 
 
 def check_status(world: World) -> dict[str, list[str]]:

@@ -133,7 +133,7 @@ class Episode:
             is_settled = time.time() >= earliest_end and (_is_steady(own, steady) or is_control_down)
             return is_settled or deficits[workload.name] >= limit
 
-        for _ in Attempts(_MAX_OBSERVATION_SECONDS, 0.5):
+        for _ in Attempts(_MAX_OBSERVATION_SECONDS, 1.0):
             if all([*map(is_decided, world.workloads)]):
                 break
         self._update_holders()

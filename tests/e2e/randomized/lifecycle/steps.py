@@ -360,7 +360,8 @@ def restore(world: World, rng: Random) -> None:
     _heal(world)
     off = [name for name in world.cluster.members if name not in world.powered()]
     _power_on(world, rng.sample(off, len(off)))
-    eventually(lambda: _repair(world), "the cluster did not become healthy", timeout=240)
+    interval = 3.0 if world.controls else 0.5  # Each poll starts commands, which compete with the resync for the CPU.
+    eventually(lambda: _repair(world), "the cluster did not become healthy", timeout=240, interval=interval)
     world.in_sync_at = time.time()
     checks.check_nothing_discarded(world)
     reports.check_downtime(world)

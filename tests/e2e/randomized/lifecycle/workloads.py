@@ -39,9 +39,14 @@ class Write:
 
 def recent_acknowledgements(log: Path) -> list[float]:
     """Return the times at the end of a client's log, which cover five minutes or more."""
+    return [float(line.split()[2]) for line in _last_lines(log, 128 << 10)]
+
+
+def _last_lines(log: Path, size: int) -> list[bytes]:
+    """Return the complete lines within the last ``size`` bytes."""
     with log.open("rb") as file:
-        file.seek(max(0, log.stat().st_size - (128 << 10)))
-        return [float(line.split()[2]) for line in file.read().split(b"\n")[1:-1]]
+        is_cut = file.seek(max(0, log.stat().st_size - size)) > 0
+        return file.read().split(b"\n")[is_cut:-1]
 
 
 class Workload(ABC):
@@ -135,7 +140,8 @@ class Workload(ABC):
 
     def serving_sites(self, since: float) -> list[str]:
         """Return the sites at which a write that was requested after ``since`` has been acknowledged."""
-        return [site for site in self.addresses if any(w.requested > since for w in self.writes(site).values())]
+        latest = ((site, line) for site, log in self._logs.items() for line in _last_lines(log, 256)[-1:])
+        return [site for site, line in latest if float(line.split()[1]) > since]
 
     def served(self, site: str) -> set[int] | None:
         """Return the numbers that a client reads at a site, or None if the service does not answer."""

@@ -204,6 +204,7 @@ def running_world(
         for workload in workloads:
             workload.start_clients()
         controls = {node: Control(cluster, node, workloads) for node in cluster.nodes if with_controls}
+        lab.holders.bystanders = lab.machines.keys() - cluster.nodes
         with ThreadPoolExecutor() as pool:
             installations = [pool.submit(control.install) for control in controls.values()]
             manager = Manager(cluster)
