@@ -19,7 +19,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name
 from hasys.node.recovery import addresses
-from hasys.node.standalone import database, generation, pooler, shutdown, units
+from hasys.node.standalone import database, generation, pooler, promotable, shutdown, units
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.config_file.content_encoding import to_file_bytes
 from hasys.resources.config_file.driver import desired_ownership
@@ -128,6 +128,8 @@ def _find_obstacle(group: pb.Group, members: Sequence[pb.Object], *, is_named: b
     try:
         for item in (obj.postgresql for obj in members if obj.HasField("postgresql")):
             database.check_usable(find_cluster(item.spec.cluster), group.status.copies[item.metadata.name].system)
+        for resource in (obj.ocf_resource for obj in members if promotable.is_supported(obj.ocf_resource.spec)):
+            promotable.render_service(resource, "", {})  # Its agent or its secrets can be missing.
     except (HasysError, OSError) as error:
         return str(error)
     return ""
@@ -141,13 +143,18 @@ def _render_server(
         return database.render_service(find_cluster(spec.cluster), has_backups=spec.HasField("backup"))
     if obj.HasField("pooler") and pooler.database_unit(config, obj.pooler) in earlier.files:
         return pooler.render_service(config, obj.pooler, objects)
+    if promotable.is_supported(obj.ocf_resource.spec):
+        return promotable.render_service(obj.ocf_resource, config.name, variables)
     return ()
 
 
 def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
     """Stop hasys for good, and prepare the data and the units. Call :func:`start` next."""
     previous = read_record(config) or Record()
-    _stop_units(previous)
+    for obj in plan.resources:
+        if promotable.is_supported(obj.ocf_resource.spec):
+            promotable.check_applied(obj.ocf_resource)
+    _stop_units(config, previous)
     databases = [obj.postgresql for obj in plan.resources if obj.HasField("postgresql")]
     record = Record(
         groups=tuple(plan.unit_set.units),
@@ -250,7 +257,7 @@ def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bo
         )
     clusters = [find_cluster(name) for name in record.databases]
     replace_file(config.standalone_marker, dataclass_json.encode(replace(record, is_prepared=False)))
-    _stop_units(record)
+    _stop_units(config, record)
     for cluster in clusters:
         database.close(cluster)
     is_decided = generation.schedule(config, prevailing)
@@ -267,10 +274,16 @@ def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bo
     return is_decided
 
 
-def _stop_units(record: Record) -> None:
+def _stop_units(config: NodeConfig, record: Record) -> None:
     if not (present := [unit for unit in record.units if (systemd.UNIT_DIR / unit).exists()]):
         return
     systemd.control("disable", "--", *present)
+    cached = (obj.ocf_resource for obj in persistent_object_cache.read_objects(config))
+    resources = {units.unit_name(config.cluster, item.metadata.group, item.metadata.name): item for item in cached}
+    for unit in reversed(present):
+        if unit in resources and promotable.is_supported(resources[unit].spec):
+            promotable.save_and_stop(resources[unit])
+        systemd.control("stop", unit, timeout=commands.NO_TIMEOUT)
     # systemctl waits only for the units that it is given.
     suffix = f".d/{units.DROP_IN_NAME}"
     services = [name.removesuffix(suffix) for name in record.files if name.endswith(suffix)]

@@ -19,6 +19,7 @@ from hasys.model.errors import HasysError, Refused
 from hasys.node.installation import runtime_cleanup
 from hasys.node.installation.systemd_unit_installer import render_units, role_unit_name
 from hasys.node.recovery import lone_node
+from hasys.node.standalone import promotable
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.systemd_unit.driver import remove_drop_in
 from hasys.util import commands, systemd
@@ -42,6 +43,9 @@ def shut_down(config: NodeConfig, objects: Sequence[pb.Object]) -> None:
     systemd.control("stop", role_unit_name(config, "agent"), check=False)
     if node_cgroup:
         cgroup.kill_frozen(node_cgroup)
+    for obj in objects:
+        if promotable.is_supported(obj.ocf_resource.spec):
+            promotable.save_and_stop(obj.ocf_resource)
     for pid in cgroup.processes(node_cgroup / "groups") if node_cgroup else ():
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)

@@ -20,6 +20,8 @@ from tests.support.lab.instrumented import Cluster
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 from tests.support.lab.site_operations import lose_primary_site, recover_site, start_two_sites
 from tests.support.messages import has_message
+from tests.support.promotable.products import MariaDB, Product, Redis
+from tests.support.promotable.service import PromotableService
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(450)]
 
@@ -204,6 +206,27 @@ def test_standalone_writes_are_quarantined_if_the_other_server_has_served() -> N
         services.wait_for_standby("n1")
         listing = services.run("n1", f"quarantine list -o json --config {cluster.folder}/n1/node.yaml")
         assert {entry["group"] for entry in json.loads(listing)} == {"shop", "db"}
+
+
+@pytest.mark.parametrize("product", [Redis(is_persistent=False), MariaDB()], ids=lambda product: product.name)
+def test_standalone_mode_promotes_a_replica(product: Product) -> None:
+    if not product.is_installed:
+        pytest.skip(f"needs resource-agents and {product.program}: make promotable")
+    with lab_or_skip() as lab, explaining_failure(cluster := Cluster(lab, profile="wan")):
+        booted.start(cluster)
+        (service := PromotableService(cluster, product)).install()
+        cluster.wait_ready(60)
+        service.start_client()
+        cluster.apply(service.manifest())
+        assert service.wait_settled() == "n1"
+        replicated = product.read_numbers(cluster.machine("n2"))
+        for name in ("w", "n1"):
+            lab.power_off(name)
+        in_flight = service.find_lost_writes("n2").keys() - replicated if product.name == "redis" else set()
+        for flags in ("--accept-loss", "--undo --timeout 60s"):
+            run(cluster, "n2", f"recover --standalone --yes {flags}")
+            service.wait_for_writes()
+            assert service.find_lost_writes("n2").keys() <= in_flight
 
 
 @pytest.mark.usefixtures("two_may_run")
