@@ -108,6 +108,8 @@ class PromotionRecord:
         return self.elects and not self._has_all_data(node)
 
     def _has_all_data(self, node: str) -> bool:
+        if self.term and not self.primary and not self.current:  # A new cluster generation has ruled out the others.
+            return self.restarted == {node}
         return node == self.primary and (node in self.current or self.candidates == {node})
 
     def find_choice(self, node: str) -> str:

@@ -101,6 +101,13 @@ def test_election_keeps_the_assigned_node_only_if_the_agent_ranks_it_first_or_eq
     assert replace(ELECTING, scores=scores, ballots=ballots).find_choice("n2") == choice
 
 
+@pytest.mark.parametrize(("restarted", "choice"), [({"n2"}, "n2"), ({"n2", "n3"}, ""), ({"n3"}, "")])
+def test_only_instance_of_a_new_generation_needs_no_election(restarted: set[str], choice: str) -> None:
+    """After a start without a primary, MariaDB's agent would wait for the instances that were ruled out."""
+    record = replace(ELECTING, primary="", current=frozenset(), restarted=frozenset(restarted), scores={})
+    assert (record.find_choice("n2"), record.needs_election("n2")) == (choice, not choice)
+
+
 def test_restored_backup_makes_no_instance_eligible() -> None:
     status = pb.ResourceStatus()
     status.promotion.CopyFrom(pb.Promotion(term=2, primary="n1", promoted=True, epoch=1))
