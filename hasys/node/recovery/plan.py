@@ -195,7 +195,7 @@ def data_loss(group: str, node: str, cause: str = "") -> Risk:
         "and start the server that ran {group} last.",
         group=group,
         node=node,
-        cause=cause or msg("recover.not_in_sync", "its replica was not in sync"),
+        cause=cause or msg("recover.not_in_sync", "its data is not known to be up to date"),
     )
     return Risk(RiskKind.DATA_LOSS, group, node, text)
 

@@ -209,7 +209,7 @@ def start(config: NodeConfig, record: Record) -> None:
     systemd.control("enable", "--", *record.units)
     sync_directory(systemd.UNIT_DIR / "multi-user.target.wants")
     errors = _configure_poolers(config, record)
-    systemd.control("start", "--", *record.units, check=False, timeout=commands.NO_TIMEOUT)
+    systemd.control("start", "--", *record.units, check=False, timeout=units.JOB_TIMEOUT_SECONDS)
     addresses.announce(persistent_object_cache.read_objects(config), config.name)
     if errors:
         raise Refused(errors[0])
@@ -231,7 +231,7 @@ def _configure_poolers(config: NodeConfig, record: Record) -> list[str]:
         unit = units.unit_name(config.cluster, item.metadata.group, item.metadata.name)
         if unit in record.units and (server := pooler.database_unit(config, item)) in record.units:
             try:
-                systemd.control("start", server, timeout=commands.NO_TIMEOUT)
+                systemd.control("start", server, timeout=units.JOB_TIMEOUT_SECONDS)
                 pooler.write_files(config, item, objects)
                 systemd.control("try-reload-or-restart", unit)
             except (HasysError, OSError) as error:
@@ -283,9 +283,9 @@ def _stop_units(config: NodeConfig, record: Record) -> None:
     for unit in reversed(present):
         if unit in resources and promotable.is_supported(resources[unit].spec):
             promotable.save_and_stop(resources[unit])
-        systemd.control("stop", unit, timeout=commands.NO_TIMEOUT)
+        systemd.control("stop", unit, timeout=units.JOB_TIMEOUT_SECONDS)
     # systemctl waits only for the units that it is given.
     suffix = f".d/{units.DROP_IN_NAME}"
     services = [name.removesuffix(suffix) for name in record.files if name.endswith(suffix)]
-    systemd.control("stop", "--", *present, *filter(systemd.is_active, services), timeout=commands.NO_TIMEOUT)
+    systemd.control("stop", "--", *present, *filter(systemd.is_active, services), timeout=units.JOB_TIMEOUT_SECONDS)
     systemd.control("reset-failed", "--", *present, check=False)

@@ -20,9 +20,10 @@ from hasys.node.installation import runtime_cleanup
 from hasys.node.installation.systemd_unit_installer import render_units, role_unit_name
 from hasys.node.recovery import lone_node
 from hasys.node.standalone import promotable
+from hasys.node.standalone.units import JOB_TIMEOUT_SECONDS
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.systemd_unit.driver import remove_drop_in
-from hasys.util import commands, systemd
+from hasys.util import systemd
 from hasys.util.waiting import wait_until
 from hasys.v1 import objects_pb2 as pb
 
@@ -50,12 +51,12 @@ def shut_down(config: NodeConfig, objects: Sequence[pb.Object]) -> None:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
     if services:
-        systemd.control("stop", "--", *services, check=False, timeout=commands.NO_TIMEOUT)
+        systemd.control("stop", "--", *services, check=False, timeout=JOB_TIMEOUT_SECONDS)
     with suppress(HasysError):  # A guard that stops while it holds a group leaves the watchdog armed.
         lone_node.fence_groups(config)
     # The processes go first, so that the stop of the main unit finds no store through which to move a group.
     for unit in units:
-        systemd.control("stop", unit, timeout=commands.NO_TIMEOUT)
+        systemd.control("stop", unit, timeout=JOB_TIMEOUT_SECONDS)
     if node_cgroup:
         cgroup.kill(node_cgroup)
         wait_until(lambda: not cgroup.is_populated(node_cgroup), _GRACE_SECONDS)

@@ -24,6 +24,8 @@ HEADER = "# Written by 'hasys recover --standalone'. 'hasys recover --standalone
 DROP_IN_NAME = "zzz-hasys-standalone.conf"
 ENVIRONMENT_NAME = "environment"
 RESTART = ("Restart=always", "RestartSec=2s")
+JOB_TIMEOUT_SECONDS = 3900.0
+"""The longest wait for systemd. A database has an hour to stop. The job continues, and the command can be repeated."""
 _ONESHOT = ("Type=oneshot", "RemainAfterExit=yes")
 _NOTHING = (*_ONESHOT, "ExecStart=/bin/true")
 OCF_TIMEOUT_SECONDS = 600.0

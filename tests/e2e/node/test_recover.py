@@ -49,7 +49,7 @@ def explaining_failure(cluster: Cluster) -> Iterator[None]:
         yield
     except Exception:
         for node in (node for node in cluster.nodes if cluster.machine(node).on):
-            print(cluster.machine(node).run("journalctl", "-n", "150", "--no-pager"))
+            print(cluster.machine(node).run("sh", "-c", "systemctl status --no-pager 'standalone-*' || true"))
             print(cluster.on_node(node, "status").stdout, cluster.on_node(node, "events", "--limit", "30").stdout)
         raise
 

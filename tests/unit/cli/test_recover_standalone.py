@@ -10,6 +10,7 @@ import pytest
 from hasys.cli.commands.recover import command
 from hasys.node.standalone import mode
 from hasys.node.standalone.units import UnitSet
+from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
 
@@ -56,3 +57,12 @@ def test_warning_needs_a_whole_word(
     monkeypatch.setattr(command, "_is_interactive", lambda: True)
     monkeypatch.setattr("click.prompt", lambda *_, **__: answer)
     assert (hasys("recover", "--standalone").exit_code == 0, changes.called) == (acts, acts)
+
+
+@pytest.mark.usefixtures("changes")
+def test_undo_names_the_groups_whose_data_may_not_prevail(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    omitted = pb.Object(ocf_resource={"metadata": {"group": "web", "name": "galera"}})
+    monkeypatch.setattr(command, "find_running_member", lambda *_: "")
+    monkeypatch.setattr(mode.persistent_object_cache, "read_objects", lambda _: [omitted])
+    output = hasys("recover", "--standalone", "--undo", "--dry-run").output
+    assert has_message(output, "standalone.partial_groups", names="web")

@@ -407,6 +407,15 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
             node=config.name,
         )
         risks = [*_keep_others_off(config), Risk(RiskKind.UNKNOWN_LOSS, text=text)]
+        if partial_groups := ", ".join(name for name in record.groups if name not in prevailing):
+            text = msg(
+                "standalone.partial_groups",
+                "These groups ran only in part: {names}. If hasys does not start them on {node}, "
+                "the data of another server can replace theirs, so keep the other servers off until they run.",
+                names=partial_groups,
+                node=config.name,
+            )
+            risks.append(Risk(RiskKind.UNKNOWN_LOSS, node=config.name, text=text))
         request = Request(node=config.name)
     _print_risks(risks)
     if not dry_run:
