@@ -99,6 +99,8 @@ def parse_issuer(pem: bytes) -> bytes:
 def is_same_cluster(ca: Path, other_ca: Path) -> bool:
     """Return whether two CA files belong to one cluster, whose CA may have been extended or replaced in between."""
     try:
+        if (content := _read(ca, bytes)) and content == _read(other_ca, bytes):
+            return True
         return read_attribute(ca, ORGANIZATION) == read_attribute(other_ca, ORGANIZATION) != ""
     except ConfigRefused:
         return False

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -18,7 +19,7 @@ from google.protobuf.message import DecodeError, Message
 
 from hasys.config import DNS_LABEL
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
+from hasys.model.errors import ConfigRefused, Refused
 from hasys.util.certificate_validity import ORGANIZATION, read_attribute, read_validity
 
 _Message = TypeVar("_Message", bound=Message)
@@ -69,13 +70,15 @@ _ORIGINAL_CA_SECONDS = 2 * 3652 * 86_400
 
 
 def ca_digest(certificate: Path) -> str:
-    """Return a value that identifies the cluster of a CA file. Raises ``ConfigRefused`` or ``OSError``.
+    """Return a value that identifies the cluster of a CA file. Raises ``OSError``.
 
     Earlier versions hash the file. That fails once the CA has been extended, because each server does so separately.
     """
-    period, content = read_validity(certificate), certificate.read_bytes().strip()
-    if period.not_after - period.not_before > _ORIGINAL_CA_SECONDS:
-        content = read_attribute(certificate, ORGANIZATION).encode()
+    content = certificate.read_bytes().strip()
+    with suppress(ConfigRefused):  # The connection to the cluster reports a damaged file.
+        period = read_validity(certificate)
+        if period.not_after - period.not_before > _ORIGINAL_CA_SECONDS:
+            content = read_attribute(certificate, ORGANIZATION).encode()
     return hashlib.sha256(content).hexdigest()[:32]
 
 
