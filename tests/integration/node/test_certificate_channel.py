@@ -246,7 +246,8 @@ def test_replacement_ends_the_trust_in_the_old_ca_and_its_key(members: Members) 
     assert not any(connects(old_admin, members.files(name)) for name in NAMES)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("resuming_host", ["n1", "n2"])
 def test_cluster_works_after_a_crash_at_each_write_and_any_issuer_finishes(
     members: Members, resuming_host: str
