@@ -34,11 +34,11 @@ class CertificateRenewer:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        last_error = ""
+        last_error, files = "", credentials_of(self._client.context)
         while True:
             self._changed.clear()
             try:
-                if self._is_replacing or await asyncio.to_thread(credentials_of(self._client.context).is_due):
+                if not files.is_temporary() and (self._is_replacing or files.is_due()):
                     await renew_certificate(self._client.context)
             except (HasysError, OSError) as error:
                 if str(error) != last_error:

@@ -7,9 +7,16 @@ import stat
 import time
 from pathlib import Path
 
+from hasys.model.certificate_names import FIXED
 from hasys.model.value_class import value_class
 from hasys.portable import files as portable_files
-from hasys.util.certificate_validity import RENEWAL_SECONDS, read_subjects, read_validity
+from hasys.util.certificate_validity import (
+    LIFETIME_POLICY,
+    RENEWAL_SECONDS,
+    read_attribute,
+    read_subjects,
+    read_validity,
+)
 from hasys.util.files import read_or_empty, replace_file, sync_directory
 
 
@@ -46,6 +53,12 @@ class Credentials:
     def is_due(self) -> bool:
         """Return whether it is time to renew, or to ask whether a replacement of the CA has ended."""
         return self.seconds_left() < RENEWAL_SECONDS or len(read_subjects(self.ca)) > 1
+
+    def is_temporary(self) -> bool:
+        """Return whether an operator has chosen the lifetime, with ``--days`` or with another tool."""
+        period = read_validity(self.certificate)
+        is_short = period.not_after - period.not_before < RENEWAL_SECONDS
+        return is_short or read_attribute(self.certificate, LIFETIME_POLICY) == FIXED
 
     def stage_key(self, key: bytes) -> None:
         self.finish_switch()

@@ -21,7 +21,7 @@ from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, NotFound, Unavailable
+from hasys.model.errors import ConfigRefused, HasysError, NotFound, Unavailable
 from hasys.portable import IS_WINDOWS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -54,10 +54,31 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
             _report_unfinished_restore()
             _report_standalone_mode()
             raise
+        _warn_about_client_certificate()
     elif output == "json" or not stdout_console().is_terminal:
         run_with_client(lambda cluster: _print_status_changes(cluster, group, output, repeat=repeat))
     else:
         run_with_client(lambda cluster: _run_live_view(cluster, group))
+
+
+def _warn_about_client_certificate() -> None:
+    """Warn if this client's certificate ends soon. The cluster cannot, because it keeps no list of clients."""
+    from hasys.api.client import load_context
+    from hasys.api.client.certificate_renewal import credentials_of
+    from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS
+
+    with suppress(ConfigRefused):
+        files = credentials_of(load_context(context_path()))
+        if (seconds := files.seconds_left()) < EXPIRY_WARNING_SECONDS and not files.is_temporary():
+            warn(
+                msg(
+                    "cli_status.client_certificate_expiring",
+                    "hasys: warning: {certificate} expires in {days} days and has not renewed itself; run "
+                    "'hasys cert renew DIRECTORY' for it on a server that has the CA key",
+                    certificate=files.certificate,
+                    days=int(seconds // 86_400),
+                )
+            )
 
 
 def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse:

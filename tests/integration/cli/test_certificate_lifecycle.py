@@ -94,6 +94,9 @@ def test_only_clients_that_have_access_and_were_issued_to_renew_are_renewed(mach
         with pytest.raises(Refused, match=pattern(code)):
             asyncio.run(renew_certificate(load_context(directory)))
     assert has_message(machines.cluster.run_refused("cert", "renew", guest), "cli_cert.fixed_lifetime")
+    for directory in (copy, guest, *renewing):
+        warnings = machines.hasys("--context", directory, "status").stderr
+        assert has_message(warnings, "cli_status.client_certificate_expiring") == (directory == copy)
 
 
 def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients(machines: Machines) -> None:
