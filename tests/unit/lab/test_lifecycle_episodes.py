@@ -121,6 +121,20 @@ def test_series_goes_on_with_a_new_cluster_after_a_violation(monkeypatch: pytest
     ]
 
 
+def test_series_continues_where_an_earlier_one_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(series, "running_world", lambda *_, **__: nullcontext(Mock(outages=[])))
+    monkeypatch.setattr(series, "run", lambda *_, script, records: list(script))
+
+    def run(skip: int, count: int) -> list[str]:
+        subject = series.Series(TOPOLOGIES["witness"], ["directory"], 1, print, skip)
+        monkeypatch.setattr(series, "time", SimpleNamespace(monotonic=lambda: len(subject.episodes)))
+        subject.run([], count, Path())
+        assert subject.position == skip + count
+        return subject.episodes
+
+    assert run(0, 3) + run(3, 4) == run(0, 7)
+
+
 def test_quarantine_excuses_only_an_announced_loss(play, monkeypatch: pytest.MonkeyPatch) -> None:
     world = play("reboot", always)
     world.workloads[0].configure_mock(writes=lambda: {1000: Write(5, 6)}, served=lambda _: set(INITIAL))
