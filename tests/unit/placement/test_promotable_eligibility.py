@@ -145,3 +145,12 @@ def test_planned_move_needs_a_recent_confirmation(is_drain: bool, lag: float, ho
 def test_lagging_standby_takes_over_from_a_drained_node_only_after_a_fault(disk_failed: bool, holder: str) -> None:
     group = group_with(replace(SERVING, faults={"n2": "lags"}))
     assert place(group, drained=True, disk_failed=disk_failed).assignment.node == holder
+
+
+def test_faulty_node_keeps_a_group_that_the_standby_could_not_start() -> None:
+    view = make_view(group_with(SERVING))
+    nodes = {
+        "n1": with_changes(view.nodes["n1"], disk_failed=True),
+        "n2": with_changes(view.nodes["n2"], preflight_errors={"shop": "no such program"}),
+    }
+    assert evaluate_placement(replace(view, nodes=nodes)).groups["shop"].assignment.node == "n1"
