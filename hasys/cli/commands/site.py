@@ -160,7 +160,8 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
             msg(
                 "cli_site.survivor_yield_plan",
                 "{name} will step down (groups running there: {groups}), and {node} continues. What {name} has written "
-                "alone goes to its quarantine; promotable OCF resources may overwrite it instead.",
+                "alone goes to its quarantine; promotable OCF resources other than Redis and MariaDB may "
+                "overwrite it instead.",
                 name=site,
                 groups=groups,
                 node=status.cluster.rival,
@@ -182,7 +183,7 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
             msg(
                 "cli_site.yield_data_warning",
                 "Data that clients wrote there while both sites were serving will be set aside. Promotable OCF "
-                "resources are the exception, and may overwrite it.",
+                "resources other than Redis and MariaDB are the exception, and may overwrite it.",
             ),
             err=True,
         )
