@@ -260,6 +260,9 @@ def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bo
     _stop_units(config, record)
     for cluster in clusters:
         database.close(cluster)
+    for resource in (obj.ocf_resource for obj in persistent_object_cache.read_objects(config)):
+        if promotable.is_supported(resource.spec) and resource.metadata.group in record.groups:
+            promotable.note_own_writes(config.data_dir, resource)
     is_decided = generation.schedule(config, prevailing)
     for unit in record.units:
         shutil.rmtree(pooler.directory_of(unit), ignore_errors=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -13,12 +14,14 @@ import pytest
 from hasys.config import NodeConfig
 from hasys.model import cluster_level
 from hasys.node.standalone import generation, mode
+from hasys.resources.ocf_promotable.divergence import DivergedData
 from hasys.store.backup_restore import list_groups
 from hasys.store.cluster_and_node_object_updates import build_object_sync_command
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, pack_snapshot
 from hasys.store.sites import generations
 from hasys.v1 import histories_pb2, store_pb2
+from hasys.v1 import objects_pb2 as pb
 from tests.support.store.backups import config
 from tests.support.store.lost_peer import ON_N2, build_machine
 
@@ -88,3 +91,26 @@ def test_missing_log_or_old_level_leaves_the_decision_to_the_recovery(config: No
     write_log(config, log, cluster_level.SURVIVOR - 1)
     assert not generation.schedule(config, ["web"])
     assert start_store(config, log) == (0, ["n1", "n2"])
+
+
+def test_redis_is_quarantined_before_it_follows_another_primary(
+    config: NodeConfig, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    obj = pb.Object(
+        ocf_resource={
+            "metadata": {"group": "web", "uid": "u"},
+            "spec": {"agent": "ocf:heartbeat:redis", "promotable": True},
+        }
+    )
+    services, state = (
+        Mock(node="n1", data_directory=config.data_dir / "promotable"),
+        Mock(instance=lambda _: Mock(term=0), record=Mock(primary="n2")),
+    )
+    data = DivergedData(services, Mock(resource=obj.ocf_resource), state)
+    assert not asyncio.run(data.is_at_risk())
+    monkeypatch.setattr(mode, "systemd", Mock(UNIT_DIR=tmp_path))
+    monkeypatch.setattr(mode, "is_service_installed", lambda _: True)
+    monkeypatch.setattr(mode.shutdown, "list_node_units", lambda _: [])
+    monkeypatch.setattr(mode.persistent_object_cache, "read_objects", lambda _: [obj])
+    mode.leave(config, mode.Record(groups=("web",)), [])
+    assert asyncio.run(data.is_at_risk())
