@@ -3,51 +3,59 @@
 from __future__ import annotations
 
 import json
-import sys
+import re
 import time
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from hasys.store.survivor import Prospect
+from hasys.lab.cluster import group_manifest, hasys_command
+from hasys.lab.shell import LabError, until
+from tests.support.databases.restore import backed_up_database
 from tests.support.lab.arbiter_disk import shared_disk
+from tests.support.lab.commands import run_hasys
+from tests.support.lab.instrumented import Cluster
 from tests.support.lab.peer_replacement import SHOP_ADDRESS, Pair, running_pair, service_processes
 from tests.support.lab.router import ROUTER, Router
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
-
-CONTINUE_ALONE = """
-import sys
-from pathlib import Path
-from hasys.config.node_yaml_parser import load
-from hasys.model.errors import Refused
-from hasys.node.recovery.survivor import continue_alone, plan_continuation
-from hasys.util.waiting import Attempts
-
-for _ in Attempts(30, 0.5):
-    try:
-        plan = plan_continuation(load(Path(sys.argv[1])))
-        break
-    except Refused as error:  # The others count as running for a few seconds.
-        print(error, file=sys.stderr)
-assert {prospect.name for prospect in plan.groups.values()} == {sys.argv[2]}, plan.groups
-continue_alone(plan)
-"""
 
 
 def phases(pair: Pair, node: str) -> dict[str, str]:
     return {group["name"]: group["phase"] for group in pair.status(node)["groups"]}
 
 
-def recover(pair: Pair, node: str, expected: Prospect) -> None:
-    """Make the node the only voter, as ``hasys recover`` does, and check what it predicts for the groups."""
-    machine, settings = pair.machines[node], str(pair.home(node) / node / "node.yaml")
-    machine.run(sys.executable, "-c", CONTINUE_ALONE, settings, expected.name, timeout=120)
-    for group in pair.groups if expected is Prospect.OUTDATED else ():
-        force = ("failover", group, "--force", "--accept-loss", "--to", node, "--yes")
-        pair.wait(lambda: pair.run(machine, *force, "--dry-run").status == 0, "the replica's report")  # noqa: B023
-        pair.check(node, *force)
+def recover(pair: Pair, node: str, *options: str) -> None:
+    """Run ``hasys recover`` as soon as the other members no longer count as running."""
+    step = english("recover.step_continue_alone", node=node)
+    pair.wait(lambda: step in pair.run(pair.machines[node], "recover", "--dry-run").out, "a plan")
+    pair.check(node, "recover", "--yes", *options)
+    assert pair.status(node)["cluster"]["voters"] == 1
     pair.wait_for_clients()
+
+
+def list_quarantined_groups(pair: Pair, node: str) -> set[str]:
+    listing = pair.check(node, "quarantine", "list", "--config", str(pair.home(node) / node / "node.yaml"))
+    return {group for group in pair.groups if re.search(rf"\b{group}\b", listing)}
+
+
+def create_directory_group(pair: Pair, node: str) -> None:
+    """Create the group ``files``, in whose directory each node already has a file of its own."""
+    (path := pair.lab.record.data / "files").mkdir()
+    for machine in pair.machines.values():
+        (machine.disk / "files").mkdir()
+        (machine.disk / "files" / machine.name).write_text("own")
+        machine.devices[str(path)] = str(machine.disk / "files")
+    pair.machines[node].run("mount", "--bind", pair.machines[node].devices[str(path)], str(path))
+    directory = "apiVersion: hasys/v1\nkind: ReplicatedDirectory\nmetadata: {name: data, group: files}\n"
+    manifest = pair.home(node) / "files.yaml"
+    manifest.write_text(f"{group_manifest('files')}---\n{directory}spec: {{path: {path}}}\n")
+    pair.check(node, "apply", "-f", str(manifest))
+    pair.wait(lambda: phases(pair, node)["files"] in ("Running", "Degraded"), "the new group to start")
+    pair.groups += ("files",)
 
 
 def reboot(pair: Pair, node: str) -> None:
@@ -65,7 +73,7 @@ def stop_and_start(pair: Pair, node: str) -> None:
 
 def assert_peer_rejoins_unnoticed(pair: Pair) -> None:
     programs, watch = service_processes(pair.machines["n2"]), pair.lab.watch([SHOP_ADDRESS], ["n1"])
-    for member in [name for name in ("n1", "w") if name in pair.lab.machines]:
+    for member in [name for name in ("n1", "w") if name in pair.lab.machines and not pair.lab.machines[name].on]:
         pair.lab.power_on(member)
 
     def states() -> set[str]:
@@ -99,16 +107,36 @@ def test_survivor_operates_its_groups_without_a_confirmation() -> None:
         pair.assert_nothing_lost("n1")
 
 
-def test_gateway_survivor_becomes_the_only_voter_without_an_interruption() -> None:
-    with running_pair("gateway", "--router", ROUTER, "--yes", before_start=lambda c: Router(c.lab)) as pair:
+def test_forced_failover_prevails_over_a_stop_without_a_majority() -> None:
+    with running_pair("safe") as pair:
+        pair.lab.partition(["n1"], ["n2"])
+        pair.wait(lambda: not pair.status("n1")["cluster"]["quorum"], "the loss of quorum")
+        pair.wait_for_clients()
+        for group in pair.groups:
+            pair.check("n1", "stop", group)
+            pair.check("n2", "failover", group, "--force", "--accept-loss", "--to", "n2", "--yes")
+        pair.wait_for_clients()
+        programs = service_processes(pair.machines["n2"])
+        pair.lab.heal()
+        pair.wait_in_sync("n2")
+        assert service_processes(pair.machines["n2"]) == programs
+        assert list_quarantined_groups(pair, "n1") == {*pair.groups}
+
+
+def test_gateway_survivor_accepts_changes_without_an_interruption(tmp_path: Path) -> None:
+    with (
+        shared_disk(tmp_path / "image") as disk,
+        running_pair("gateway", "--router", ROUTER, "--yes", before_start=lambda c: Router(c.lab)) as pair,
+    ):
         pair.lose("n1")
         stop_and_start(pair, "n2")
         probe = pair.lab.probe(SHOP_ADDRESS)
         probe.wait_answer(10)
         programs, began = service_processes(pair.machines["n2"]), time.monotonic()
-        recover(pair, "n2", Prospect.CONTINUES)
+        recover(pair, "n2")
         pair.wait(lambda: {*phases(pair, "n2").values()} <= {"Running", "Degraded"}, "the leader to see the groups")
         pair.check("n2", "postgresql", "config", "set", "db", "work_mem=8MB")
+        pair.check("n2", "policy", "set", "arbiter", "--arbiter", disk.device["n1"])
         assert service_processes(pair.machines["n2"]) == programs
         assert probe.outage(began).felt <= 0.1
         reboot(pair, "n2")
@@ -128,12 +156,11 @@ def test_arbiter_survivor_with_older_data_serves_after_a_reboot_and_the_peer_kee
         pair.lab.power_off("n1")
         pair.power_on("n2")
         pair.wait(lambda: phases(pair, "n2") == dict.fromkeys(pair.groups, "Blocked"), "the groups to be shown")
-        recover(pair, "n2", Prospect.OUTDATED)
+        recover(pair, "n2", "--accept-loss")
         reboot(pair, "n2")
         pair.wait_for_clients()
         assert_peer_rejoins_unnoticed(pair)
-        quarantine = pair.check("n1", "quarantine", "list", "--config", str(pair.home("n1") / "n1" / "node.yaml"))
-        assert all(group in quarantine for group in pair.groups), quarantine
+        assert list_quarantined_groups(pair, "n1") == {*pair.groups}
 
 
 def test_last_of_three_promotes_its_database_without_a_backup() -> None:
@@ -141,9 +168,94 @@ def test_last_of_three_promotes_its_database_without_a_backup() -> None:
         pair.lab.power_off("w")
         pair.lab.power_off("n1")
         pair.wait(lambda: not pair.status("n2")["cluster"]["quorum"], "the loss of quorum")
-        recover(pair, "n2", Prospect.UNCERTAIN)
+        recover(pair, "n2")
         pair.assert_nothing_lost("n2")
         assert_peer_rejoins_unnoticed(pair)
         pair.lab.power_off("n2")
         pair.wait_for_clients()
         pair.assert_nothing_lost("n1")
+
+
+def test_second_survivor_starts_nothing_and_keeps_its_data_until_it_is_told_to_yield() -> None:
+    with running_pair("safe", before_start=lambda c: Router(c.lab)) as pair:
+        pair.lab.power_off("n1")
+        recover(pair, "n2")  # It has the higher terms, generations and timelines.
+        pair.check("n2", "policy", "set", "gateway", "--router", ROUTER, "--yes")
+        pair.lab.power_off("n2")
+        pair.power_on("n1")
+        pair.wait_for_clients()
+        recover(pair, "n1")
+        programs, watch = service_processes(pair.machines["n1"]), pair.lab.watch([SHOP_ADDRESS], ["n2"])
+        pair.power_on("n2")
+        pair.wait(lambda: "site yield NODE" in pair.run(pair.machines["n1"], "status").out, "the choice to be shown")
+        pair.wait(lambda: service_processes(pair.machines["n2"]), "the replicas on n2 to start")
+        pair.wait_for_clients()
+        assert not list_quarantined_groups(pair, "n2")
+
+        pair.check("n1", "site", "yield", "n2", "--yes")
+        pair.wait_in_sync("n1")
+        assert watch.last_answer(SHOP_ADDRESS, "n2") is None
+        assert service_processes(pair.machines["n1"]) == programs
+        assert list_quarantined_groups(pair, "n2") == {*pair.groups}
+        for group in pair.groups:
+            pair.check("n1", "switchover", group, "--to", "n2")
+        pair.wait_in_sync("n2")
+
+
+def test_survivor_keeps_its_quorum_while_it_replaces_its_peer() -> None:
+    with running_pair("safe", has_database=False) as pair:
+        pair.lose("n2")
+        recover(pair, "n1")
+        programs = service_processes(pair.machines["n1"])
+        process, token = pair.start_replacement("n2", 3)
+        pair.wait(lambda: pair.status("n1")["cluster"]["quorum"], "quorum before the new machine has joined")
+        pair.join(pair.add_machine("new", 3), "n2", token)
+        pair.finish_replacement(process)
+        pair.wait_in_sync("n1")
+        assert service_processes(pair.machines["n1"]) == programs
+        pair.lose("n1")
+        pair.assert_nothing_lost("n2")
+
+
+def test_survivor_backs_its_database_up_and_restores_it() -> None:
+    create_pair = partial(Cluster, witness=None, options=("--policy", "safe"))
+    with backed_up_database("--full-every", "0s", create_cluster=create_pair) as db:
+        run = partial(run_hasys, db.cluster.machine("n2"), timeout=150)
+        context = ("--context", str(db.cluster.folder / "client"))
+
+        def check(*args: str) -> None:
+            result = run((*context, *args))
+            assert result.status == 0, f"{result.out}{result.err}{db.cluster.machine('n2').tail(40)}"
+
+        def insert(number: int) -> bool:
+            with suppress(LabError):
+                return bool(db.sql(f"insert into t values ({number}) returning n"))
+            return False
+
+        db.sql("insert into t values (1)")
+        db.cluster.lab.power_off("n1")
+        force = (*context, "failover", "db", "--force", "--to", "n2", "--yes")
+        until(lambda: run(force).status == 0, 60, "the forced failover")
+        until(lambda: insert(2), 60, "the promotion")
+        check("postgresql", "backup", "run", "db")
+        check("postgresql", "backup", "list", "db")
+
+        check("recover", "--yes")
+        check("postgresql", "backup", "run", "db")
+        db.sql("insert into t values (3)")
+        check("postgresql", "restore", "db", "--latest", "--yes")
+        assert db.sql("select n from t order by n") == ["1", "2", "3"]
+
+
+def test_survivor_gains_a_directory_and_a_witness() -> None:
+    with running_pair("safe", has_database=False) as pair:
+        pair.lab.power_off("n1")
+        recover(pair, "n2")
+        create_directory_group(pair, "n2")
+        files = ("--ca", str(pair.home("n2") / "ca"), "--out", str(pair.home("n2")))
+        pair.check("n2", "member", "add", "w", "--role", "Witness", "--address", "10.77.0.3,10.78.0.3", *files)
+        pair.lab.machine("w", 3, (*hasys_command(), "witness", "run", "--config", f"{pair.home('n2')}/w/node.yaml"))
+        pair.wait(lambda: pair.status("n2")["cluster"].get("policyChange") == "", "the witness to be added")
+        assert pair.status("n2")["cluster"]["voters"] == 2
+        assert_peer_rejoins_unnoticed(pair)
+        pair.wait(lambda: "files" in list_quarantined_groups(pair, "n1"), "the quarantine of n1's own file")
