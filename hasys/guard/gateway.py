@@ -110,6 +110,8 @@ class Gateway:
     @property
     def arming_obstacle(self) -> str:
         """Why takeovers cannot rely on this router yet, or ""."""
+        if self.rights.holder.is_peer_off:  # Echoes count only with the peer, and no takeover is armed without them.
+            return self._write_error or self._deps.link.problem
         if self.error or self.rights.lease.has_echoes(self._loop.now()):
             return self.error
         return msg(

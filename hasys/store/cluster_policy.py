@@ -127,7 +127,7 @@ def _give_to_primary(status: pb.GroupStatus, databases: Iterable[str]) -> None:
             replicas.generation += 1
 
 
-def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Iterable[str]) -> str:
+def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Collection[str]) -> str:
     """Return what the change in progress does, what it waits for and how to undo it, or "" if there is none."""
     target, third, members = record.target, record.member, tuple(members)
     if target is None or record.absent:
@@ -139,7 +139,7 @@ def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Ite
         goal = msg("policy_change.removing", "removing {node}, then policy {policy}", node=third, policy=str(target))
     else:
         goal = msg("policy_change.changing", "changing to policy {policy}", policy=str(target))
-    waits = describe_awaited_nodes(record, pair_of(record, members))
+    waits = describe_awaited_nodes(record, pair_of(record, members).intersection(voters))
     if not waits and is_growing and third and third not in voters:
         waits.append(
             msg("policy_change.waiting_for_join", "waiting for 'hasys join' on {node}", node=third)

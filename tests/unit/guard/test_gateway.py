@@ -46,6 +46,14 @@ def test_writing_alone_waits_for_the_exclusion_of_a_silent_peer(pair):
     assert pair.records_file.content["web"] == {"standalone": True}
 
 
+def test_change_to_this_policy_needs_no_heartbeats_of_a_peer_that_is_confirmed_to_be_off(pair):
+    pair.is_peer_up = False
+    pair.advance_without_leader(SILENCE_TTLS * TIMING.ttl)
+    assert pair.gateway.arming_obstacle
+    pair.holder.is_peer_off = True
+    assert not pair.gateway.arming_obstacle
+
+
 def test_full_disk_is_reported_and_leaves_the_decision_to_the_store(pair):
     pair.records_file.error = OSError(errno.ENOSPC, "No space left on device")
     assert not pair.gateway.set_standalone("web", True)
