@@ -8,9 +8,11 @@ from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, g
 from hasys.lab.shell import until
 from hasys.lease.last_node import ABSENCE_SECONDS
 from tests.support.lab.environment import pause
+from tests.support.lab.faults import disks
+from tests.support.lab.faults.disks import SYSTEM
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.policy_changes import WAIT_SECONDS, ChangingCluster
-from tests.support.lab.replicated_directory import VIP
+from tests.support.lab.replicated_directory import SERVER_SCRIPT, VIP
 from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
@@ -104,6 +106,35 @@ def test_last_node_that_returns_after_its_fence_confirmation_has_lost_nothing(la
     lab.power_on("n2")
     env.assert_nothing_lost("n2")
     env.fail_over("n2", to="n1")
+
+
+def test_recover_replaces_a_last_node_whose_disk_has_died(lab: Lab) -> None:
+    env = start_without(lab, "w")
+    active = env.cluster.machine("n1")
+    recover = ("recover", "--yes", "--config", str(env.cluster.folder / "n2/node.yaml"))
+    with disks.failing(lab, active, SYSTEM):
+        pause(5)  # The store of n1 stops meanwhile.
+        lab.power_on("w")
+        wait_for_reason(env, "placement.token_on_failed_disk")
+        env.wait_for_writes()
+        refused = env.cluster.on_node("n2", *recover)
+        assert has_message(refused.stdout + refused.stderr, "placement.token_on_failed_disk")
+        lab.power_off("n1")
+        wait_for_reason(env, "placement.last_node_needs_fence_confirm")
+        env.cluster.machine("n2").run(*env.cluster.command(*recover, "--accept-loss"), timeout=WAIT_SECONDS)
+        env.assert_nothing_lost("n2")
+    lab.power_on("n1")
+    active.cable(False)
+    until(
+        lambda: has_message(env.cluster.on_node("n1", "status", "-o", "json").stdout, "guard.awaits_network"),
+        WAIT_SECONDS,
+        "n1 to wait for its network",
+    )
+    pause(15)  # Its tokens would have started the groups by now.
+    assert not active.processes(SERVER_SCRIPT)
+    active.cable(True)
+    assert env.wait_in_sync() == "n2"
+    env.assert_nothing_lost("n2")
 
 
 def test_groups_move_in_the_mode_and_a_new_witness_ends_it(lab: Lab) -> None:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from hasys.lab.cluster import application_manifest
 from hasys.lab.shell import until
 from hasys.linux import cgroup
 from tests.support.lab.arbiter_disk import ArbiterDisk, shared_disk
 from tests.support.lab.environment import lab_or_skip, pause
+from tests.support.lab.faults import network, processes
 from tests.support.lab.gateway_services import WAIT_SECONDS, DatabaseService, DirectoryService
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.router import GATEWAY_OPTIONS, Router
@@ -22,6 +25,17 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
 SWITCH_REBOOT_SECONDS, STUN_SECONDS = 60.0, 2.0
 PORT_DELAY_SECONDS = 2.0
 """How much later than the others the Active's switch port comes up."""
+LOCK_SERVER = """
+import socket, sys
+server = socket.create_server(("", 7001))
+while True:
+    owner, (address, _) = server.accept()
+    with open(sys.argv[1], "w") as file:
+        file.write(address)
+    owner.recv(1)
+"""
+"""Gives a lock to one connection at a time, and writes the address of its owner to a file."""
+LOCK_CLIENT = "import socket, sys; socket.create_connection((sys.argv[1], 7001)).recv(1)"
 
 
 class Site:
@@ -69,7 +83,7 @@ class Site:
         assert not any(service.missing("n1") for service in self.services)
 
 
-@pytest.fixture(scope="module", params=["witness", "gateway", "arbiter"])
+@pytest.fixture(scope="module", params=["gateway", "witness", "arbiter"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with ExitStack() as stack:
         arbiter, options = None, ()
@@ -86,6 +100,24 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         cluster.start()
         cluster.wait_ready(WAIT_SECONDS)
         yield Site(cluster, arbiter)
+
+
+def test_cut_off_program_releases_its_lock_on_another_server() -> None:
+    with lab_or_skip() as lab:
+        cluster, owner = Cluster(lab), lab.record.data / "owner"
+        owner.touch()
+        lab.client.spawn(sys.executable, "-ISc", LOCK_SERVER, str(owner))
+        cluster.start()
+        cluster.wait_ready(WAIT_SECONDS)
+        group = DirectoryService(cluster).group
+        command = [sys.executable, "-ISc", LOCK_CLIENT, lab.client.address()]
+        cluster.apply(application_manifest(command, name="locker", group=group))
+        active = cluster.wait_redundant(group, WAIT_SECONDS)
+        (standby,) = set(cluster.nodes) - {active}
+        until(lambda: owner.read_text() == cluster.machine(active).address(), WAIT_SECONDS, "the first lock")
+        lab.partition([active], [standby, "w"])
+        until(lambda: owner.read_text() == cluster.machine(standby).address(), 30, "the new Active to get the lock")
+        assert lab.client.address() in cluster.machine(active).log.read_text()
 
 
 def test_switch_reboot_restarts_nothing(site: Site) -> None:
@@ -127,4 +159,29 @@ def test_frozen_programs_are_killed_after_a_failover(site: Site) -> None:
     until(lambda: not site.is_frozen(), WAIT_SECONDS, "the fence")
     site.settle()
     assert all(old != new for old, new in zip(before, site.process_ids(), strict=True))
+    assert not any(service.missing("n1") for service in site.services)
+
+
+@pytest.mark.parametrize("site", ["gateway"], indirect=True)
+def test_pair_without_a_leader_serves_again_after_a_switch_reboot(site: Site) -> None:
+    site.settle()
+    with processes.failing(site.cluster.machine("n2"), "store"):
+        with network.switch_off(site.cluster.lab):
+            until(site.is_frozen, WAIT_SECONDS, "the freeze")
+        site.wait_for_answers()
+    site.settle()
+    assert not any(service.missing("n1") for service in site.services)
+
+
+@pytest.mark.parametrize("site", ["gateway"], indirect=True)
+def test_operator_can_force_a_frozen_group_whose_peer_stays_off(site: Site) -> None:
+    site.settle()
+    site.active.cable(False)
+    site.cluster.lab.power_off("n2")
+    until(site.is_frozen, WAIT_SECONDS, "the freeze")
+    site.active.cable(True)
+    for service in site.services:
+        result = site.cluster.on_node("n1", "failover", service.group, "--force", "--to", "n1", "--yes")
+        assert result.returncode == 0, result.stderr
+    site.wait_for_answers()
     assert not any(service.missing("n1") for service in site.services)
