@@ -70,7 +70,7 @@ def check_objects(objects: Iterable[pb.Object], machine: ClusterStateMachine, re
 
 def _find_unsuitable(objects: Sequence[pb.Object], machine: ClusterStateMachine) -> Iterator[Fault]:
     # If a node boots in isolation after it has been replaced, it would change storage that has no quarantine.
-    kinds = ("SharedDisk", "ReplicatedVolume", "OcfResource")
+    kinds = ("SharedDisk", "OcfResource", *(name for name, kind in RESOURCES.items() if kind.handover_needs_leader))
     shared = (Fault(ref, "kind", "") for ref in map(ref_of, objects) if ref.kind in kinds)
     faults = (*shared, *check_two_node_replication(objects, machine, SAFE), *check_replica_commands(objects))
     yield from {fault.ref: fault for fault in faults}.values()
