@@ -44,7 +44,10 @@ async def test_write_is_refused_without_majority(leaderless: Cluster) -> None:
     obj.group.metadata.name = "web"
     with pytest.raises(
         NoMajority,
-        match="^no majority: " + pattern("api.voters_connected", count=1, total=1, names=re.compile("n[123]")) + "$",
+        match="^no majority: "
+        + pattern("api.voters_connected", count=1, total=1, names=re.compile("n[123]"))
+        + pattern("consensus.recover_advice", node=re.compile("n[123]"))
+        + "$",
     ):
         await client.apply([obj])
     with pytest.raises(NoMajority):
