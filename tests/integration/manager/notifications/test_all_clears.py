@@ -30,7 +30,7 @@ OCCURRENCES = {
     "BackupFoundCorruption", "CommitUnconfirmed", "CommitsDropped", "DataQuarantined", "FilesSetAside",
     "SlotConsumerAhead", "SlotConsumerAtRisk", "SlotsLost", "WalArchiveGap", "WritesDiverged",
     # An administrator has decided it.
-    "BackupsTurnedOff", "CommitsGivenUp", "DatabaseRestored", "MajorUpgradeRolledBack",
+    "BackupsTurnedOff", "CommitsGivenUp", "ContinuedAlone", "DatabaseRestored", "MajorUpgradeRolledBack",
     # It describes one start of the resource.
     "NotFenceable",
 }  # fmt: skip
