@@ -130,6 +130,9 @@ class Process(Client):
     async def close(self) -> None:
         """Do nothing, because there are no connections."""
 
+    async def __aexit__(self, *error: object) -> None:
+        """Do nothing, because there is no certificate to renew."""
+
     async def inventory(self, node: str, *_: Any, **__: Any) -> api.InventoryResponse:
         addresses = [f"{member.addresses[0]}/24" for member in MEMBERS if member.name == node]
         return api.InventoryResponse(interfaces=[api.InterfaceFacts(name="eth0", addresses=addresses)])
