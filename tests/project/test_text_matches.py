@@ -31,7 +31,7 @@ TOKENS = frozenset({
     "^# hasys (?:clients )?begin.*?^# hasys (?:clients )?ends?$|^",
     " the group {} decides ", "command file ", "hasys postgresql upgrade --rollback",
     "# Required by the spec of the resource:\n",
-    "hasys leaves: ", '{"processes": true}', "it is brought up to date", "\nhasys: ",
+    "hasys leaves: ", '{"processes": true}', "it is brought up to date", "\nhasys: ", "promoted ", "kept {}",
 })  # fmt: skip
 """Strings with a fixed form. tests/compatibility/test_tokens.py pins those that are stored or sent."""
 FOREIGN_TEXT = frozenset({
@@ -65,7 +65,7 @@ FOREIGN_TEXT = frozenset({
     "etcdserver: mvcc: database space exceeded", "etcdserver: no leader", "etcdserver: not capable",
     "etcdserver: revision of auth store is old", "etcdserver: rpc not supported for learner",
     "etcdserver: too many requests", "failed to connect to all addresses", "required revision has been compacted",
-    "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----",
+    "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----", "{}.*waiting for [0-9A-F]+/[0-9A-F]+",
 })  # fmt: skip
 """Parts of the output, files and errors of other programs."""
 ANY_WORDING = frozenset({

@@ -86,3 +86,14 @@ def test_binary_logs_outside_the_data_directory_are_included(tmp_path: Path, mon
     for name in ("bin.000001", "error.log"):
         (tmp_path / name).touch()
     assert list(mysql.list_data_files({"datadir": str(tmp_path / "mysql")})) == ["data", "binlog/bin.000001"]
+
+
+@pytest.mark.parametrize(
+    ("note", "primary_term", "is_at_risk"), [("promoted 7", 2, True), (f"kept {RECOVERY_JUMP}", RECOVERED, False)]
+)
+async def test_stored_notes_are_still_recognized(
+    tmp_path: Path, note: str, primary_term: int, is_at_risk: bool
+) -> None:
+    assert await open_data(tmp_path, 2, primary_term).is_at_risk() is not is_at_risk
+    (tmp_path / "1.term").write_text(note)
+    assert await open_data(tmp_path, 2, primary_term).is_at_risk() is is_at_risk
