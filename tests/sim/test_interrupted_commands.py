@@ -152,7 +152,9 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, documents in manifests.items():
         (tmp_path / f"{name}.yaml").write_text("\n---\n".join(documents))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client.yaml"))
+    (tmp_path / "client").mkdir()
+    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client" / "client.yaml"))
+    monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path)
     monkeypatch.setattr("os.geteuid", lambda: 0)
     replacements: dict[str, Callable[..., object]] = {
         "module.parameters.detect_value": lambda *_: "",
@@ -179,7 +181,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 @contextmanager
 def prepared(scenario: Scenario) -> Iterator[SimulatedCluster]:
-    Path("rolling.json").unlink(missing_ok=True)
+    Path("client/rolling.json").unlink(missing_ok=True)
     with simulated_cluster() as cluster:
         cluster.nodes.servers["n1"].is_enabled = cluster.nodes.servers["n1"].is_active = not scenario.setup
         for command in scenario.setup:
