@@ -103,6 +103,7 @@ class Manager:
     def __init__(self, cluster: Cluster, machine: Machine | None = None, ceiling: str = "operator") -> None:
         """Start the manager on ``machine``, by default the client's. The cluster must have a majority."""
         self._lab = cluster.lab
+        self._first_month = _month()
         self._context = cluster.client_settings
         self.machine = machine or cluster.lab.client
         self.home = cluster.lab.record.data / "manager"
@@ -191,11 +192,14 @@ class Manager:
         return in_netns(self._lab.client.netns, post)
 
     def report(self, group: str) -> Report:
-        """Return the group's totals in this month's availability report. Ongoing outages are included."""
-        rows = self.call("Past/Availability", month=_month()).get("groups", [])
-        row: dict[str, Any] = next((entry for entry in rows if entry["group"] == group), {})
-        down, unobserved = (float(row.get(name, "0s").removesuffix("s")) for name in ("down", "unobserved"))
-        return Report(down, unobserved, row.get("interruptions", []))
+        """Return the group's totals in the availability reports. Ongoing outages are included."""
+        months = sorted({self._first_month, _month()})  # A month can end during a test.
+        reports = [self.call("Past/Availability", month=month) for month in months]
+        rows = [row for report in reports for row in report.get("groups", []) if row["group"] == group]
+        down, unobserved = (
+            sum(float(row.get(name, "0s").removesuffix("s")) for row in rows) for name in ("down", "unobserved")
+        )
+        return Report(down, unobserved, [item for row in rows for item in row.get("interruptions", [])])
 
 
 def _hasys(machine: Machine, *argv: str) -> str:
