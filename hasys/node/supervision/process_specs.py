@@ -71,6 +71,7 @@ def supervise(config: NodeConfig) -> int:
                 realtime=name == "guard",
                 vital=name == ("guard" if "guard" in names else "store"),
                 max_restart_delay=max_restart_delay(config, name),
+                max_silence=10.0 if name == "guard" else 30.0,  # The groups are down while the guard hangs.
             )
             for name in names
         ],

@@ -18,6 +18,8 @@ from hasys.linux.sd_notify import ALIVE, READY
 
 WATCHDOG_SECONDS = 6.0
 """A child counts as alive for this long after its last keep-alive. It sends three keep-alives in this time."""
+_MAX_SILENCE_STEP_SECONDS = 1.0
+"""The most that one check adds to a child's silence. After a longer gap, the whole machine may have been paused."""
 _MAX_STORED_FDS = 4
 """The maximum number of file descriptors in one message."""
 
@@ -34,7 +36,9 @@ class NotifyListener:
         They are sorted in ascending order, so that placing one in the child never overwrites another that is still to
         be placed.
         """
-        self._last_seen = 0.0
+        self.silence = 0.0
+        """For how many seconds a ready child could have sent a keep-alive, and has not."""
+        self._last_seen = self._last_check = 0.0
         self._socket: socket.socket | None = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
         self._socket.setblocking(False)
         path.unlink(missing_ok=True)
@@ -62,13 +66,15 @@ class NotifyListener:
         if self._socket is None:
             self.ready, self._last_seen = is_running, now if is_running else self._last_seen
             return
+        step, self._last_check = min(now - self._last_check, _MAX_SILENCE_STEP_SECONDS), now
+        self.silence = self.silence + step if self.ready and os.path.exists(self.path) else 0.0
         ancillary_size = socket.CMSG_SPACE(_MAX_STORED_FDS * array.array("i").itemsize)
         with contextlib.suppress(BlockingIOError):
             while True:
                 data, ancillary, _, _ = self._socket.recvmsg(4096, ancillary_size, socket.MSG_CMSG_CLOEXEC)
                 lines = data.decode("ascii", "replace").split("\n")
                 if READY in lines or ALIVE in lines:
-                    self.ready, self._last_seen = True, now
+                    self.ready, self._last_seen, self.silence = True, now, 0.0
                 self._update_fd_store(lines, [fd for _, _, content in ancillary for fd in array.array("i", content)])
 
     def _update_fd_store(self, lines: list[str], fds: list[int]) -> None:

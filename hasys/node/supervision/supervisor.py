@@ -66,6 +66,8 @@ class RoleSpec:
 
     It must be below the time for which others tolerate its absence.
     """
+    max_silence: float = 30.0
+    """Seconds without a keep-alive after which the process counts as hung, and is killed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +220,7 @@ class Supervisor:
         self._start_due_children(now)
         self._advance_shutdown(now)
         self._forward_notifications(now)
+        self._kill_hung_children()
         for child in self._children:
             child.tail.print_new_lines_and_rotate()
         if self._phase is _Phase.STOPPED:
@@ -294,6 +297,13 @@ class Supervisor:
                     self._log(f"{child.role.name}: {child.start(now)}")
                 except OSError as e:  # The disk with the program may have failed, and the guard must continue.
                     self._log(f"{child.role.name}: cannot start: {e}; retrying in {child.on_exit(now):g} s")
+
+    def _kill_hung_children(self) -> None:
+        for child in self._children if self._should_restart_children else ():
+            if child.process and child.listener.silence >= child.role.max_silence:
+                self._log(f"{child.role.name}: pid {child.process.pid} does not respond; killing it")
+                child.send_signal(signal.SIGKILL)
+                child.listener.ready = False  # A process that waits for a disk can take long to exit.
 
     def _reap_and_schedule_restarts(self, now: float) -> None:
         """Reap all exited processes and schedule restarts.

@@ -330,6 +330,35 @@ def test_hanging_vital_child_is_not_reported_alive(tmp_path: Path) -> None:
     assert not listener.path.exists()
 
 
+def test_hung_child_is_replaced(nodes: SupervisorFactory) -> None:
+    node = nodes.start({"guard": {"max_silence": 3.0}})
+    node.expect_hellos("store", "guard", "agent")
+    hung, store = node.pid("guard"), node.pid("store")
+    os.kill(hung, signal.SIGSTOP)
+    node.expect_hellos("guard")
+    assert node.pid("guard") != hung
+    assert node.pid("store") == store
+
+
+def test_silence_excludes_the_start_a_pause_of_the_machine_and_a_deleted_socket(tmp_path: Path) -> None:
+    def silence_after(*times: float) -> float:
+        for now in times:
+            listener.process_notifications(now, is_running=True)
+        return listener.silence
+
+    listener = NotifyListener(tmp_path / "guard.notify")
+    with contextlib.closing(listener), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as child:
+        child.connect(str(listener.path))
+        assert silence_after(*range(100)) == 0
+        child.send(b"READY=1")
+        assert silence_after(100, 101, 102) == 2
+        assert silence_after(160) == 3
+        child.send(b"WATCHDOG=1")
+        assert silence_after(161, 162) == 1
+        listener.path.unlink()
+        assert silence_after(163) == 0
+
+
 def test_running_child_counts_as_alive_when_socket_cannot_be_created(tmp_path: Path) -> None:
     listener = NotifyListener(tmp_path / ("x" * 120))
     assert "NOTIFY_SOCKET" not in listener.child_environment
