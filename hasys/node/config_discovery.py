@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from pathlib import Path
 
 from hasys.config import CONFIG_VARIABLE, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
+from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.portable import host
@@ -51,19 +52,36 @@ def load_local_config(path: Path | None = None) -> NodeConfig:
 
 
 def find_own_member(context: Path, path: Path | None = None) -> NodeConfig | None:
-    """Return this machine's member of the cluster with these client settings, or None unless the user is its root."""
+    """Return this machine's member of the cluster with these client settings, or None unless the user is its root.
+
+    Raises ``ConfigRefused`` if no member is found and a node.yaml is invalid, since that may be the member's.
+    """
     if not host.is_administrator():
         return None
     if explicit := path or os.environ.get(CONFIG_VARIABLE):
         return load(Path(explicit))
     context = context.expanduser().resolve()
     cluster_dir = context.parent if context.is_dir() else context.parent.parent
-    members = load_local_members(cluster_dir.glob("*/node.yaml"))
+    errors: list[ConfigRefused] = []
+    members = _load_valid_members(cluster_dir.glob("*/node.yaml"), errors)
     if not members:  # The settings may be a copy, be missing, or belong to another cluster.
         from hasys.api.client import load_context
 
-        members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
+        members = _load_valid_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"), errors)
         if members and context.exists():
             authority = load_context(context).ca
             members = [member for member in members if is_same_cluster(member.ca, authority)]
+    if errors and not members:
+        raise errors[0]
     return members[0] if len(members) == 1 else None
+
+
+def _load_valid_members(files: Iterable[Path], errors: list[ConfigRefused]) -> list[NodeConfig]:
+    """Return the members on this machine, and add the error of each invalid file to ``errors``."""
+    members: list[NodeConfig] = []
+    for file in sorted(files):
+        try:
+            members += load_local_members([file])
+        except ConfigRefused as error:
+            errors.append(error)
+    return members

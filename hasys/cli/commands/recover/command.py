@@ -22,11 +22,11 @@ from hasys.cli.commands.recover import observation
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import output_option, print_json
-from hasys.cli.output_translation import echo, translate
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import Refused, TimedOut
+from hasys.model.errors import ConfigRefused, Refused, TimedOut
 from hasys.node.config_discovery import find_own_member
 from hasys.node.installation.systemd_unit_installer import node_unit_name
 from hasys.node.recovery import addresses, survivor
@@ -139,7 +139,7 @@ def recover(
         )
     if output == "json" and (standalone or not dry_run):
         raise click.UsageError(msg("recover.json_usage", "-o json requires --dry-run, and excludes --standalone"))
-    config, consent = find_own_member(context_path(), path), _Consent(yes, accept_loss, confirmed)
+    config, consent = _find_member(path, is_required=standalone), _Consent(yes, accept_loss, confirmed)
     if standalone:
         if config is None:
             raise Refused(msg("recover.needs_member", "run this command as root on a server of the cluster"))
@@ -154,6 +154,23 @@ def recover(
         (_print_plan_as_json if output == "json" else _print_plan)(plan)
     else:
         _run(config, Request(group, node), consent, timeout)
+
+
+def _find_member(path: Path | None, *, is_required: bool) -> NodeConfig | None:
+    """Return this machine's member. Without a valid node.yaml, the steps that a majority takes remain possible."""
+    try:
+        return find_own_member(context_path(), path)
+    except ConfigRefused as error:
+        if is_required or path:
+            raise
+        warn(
+            msg(
+                "recover.invalid_config",
+                "{error}; until this file is corrected, a recovery from this machine needs a majority of the members",
+                error=error,
+            )
+        )
+        return None
 
 
 def _run(

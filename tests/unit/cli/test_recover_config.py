@@ -1,0 +1,46 @@
+"""``hasys recover`` on a server with a node.yaml that cannot be loaded."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from hasys.cli.commands.recover import command
+from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
+
+
+@pytest.fixture
+def recovery(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Act as root on a machine with the files of n1 and n2, and return the replacement of the recovery."""
+    (cluster_dir / "w" / "node.yaml").unlink()
+    (cluster_dir / "n2" / "node.yaml").write_text("members: [")
+    monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client"))
+    monkeypatch.setattr("hasys.portable.host.is_administrator", lambda: True)
+    monkeypatch.setattr(command, "_run", replacement := Mock())
+    return replacement
+
+
+def test_file_of_another_member_is_not_needed(hasys: Run, recovery: Mock) -> None:
+    result = hasys("recover")
+    assert (result.exit_code, result.output) == (0, "")
+    assert recovery.call_args.args[0].name == "n1"
+
+
+@pytest.mark.parametrize("content", [b"members: [", b"", b"- 1", b"\0" * 64, b"\xff\xfd"], ids=range(5))
+def test_client_settings_suffice(hasys: Run, recovery: Mock, cluster_dir: Path, content: bytes) -> None:
+    (file := cluster_dir / "n1" / "node.yaml").write_bytes(content)
+    result = hasys("recover")
+    assert (result.exit_code, str(file) in result.stderr) == (0, True), result.output
+    assert recovery.call_args.args[0] is None
+
+
+@pytest.mark.parametrize("option", ["--standalone", "--config={}"])
+def test_file_that_is_needed_is_reported(hasys: Run, recovery: Mock, cluster_dir: Path, option: str) -> None:
+    (file := cluster_dir / "n1" / "node.yaml").write_text("members: [")
+    result = hasys("recover", option.format(file))
+    assert result.exit_code != 0
+    assert has_message(result.stderr, "node_config.invalid_yaml")
+    assert not recovery.called
