@@ -204,16 +204,20 @@ def stop_on_n1_without_a_leader(policy: str, seed: int = 0) -> Any:
     return pair
 
 
-@POLICIES
-@pytest.mark.parametrize("seed", range(3))
-def test_override_prevails_over_a_group_that_was_stopped_without_a_leader(policy: str, seed: int) -> None:
-    pair = stop_on_n1_without_a_leader(policy, seed)
+def force_onto_n2(pair: Any) -> None:
     activate = pair.world.activate  # n1 keeps its right, but nothing runs there.
     pair.world.activate = lambda group, node, *lease: node == "n1" or activate(group, node, *lease)
     assert pair.active_after(6.0) is None
     guard = pair.machines["n2"].guard
     guard.execute(partial(guard.start_override, "web", pair.final.groups["web"].epoch + 1))
     assert pair.active_after(3.0) == "n2"
+
+
+@POLICIES
+@pytest.mark.parametrize("seed", range(3))
+def test_override_prevails_over_a_group_that_was_stopped_without_a_leader(policy: str, seed: int) -> None:
+    pair = stop_on_n1_without_a_leader(policy, seed)
+    force_onto_n2(pair)
     pair.heal()
     pair.assert_stays_active("n2", 6.0)
     (leader,) = pair.leaders()
@@ -228,3 +232,21 @@ def test_stopped_group_is_granted_again_if_nobody_has_forced_it(policy: str) -> 
     pair.assert_stays_active("n1", 6.0)
     (leader,) = pair.leaders()
     assert "web" in leader.grantor.facts(leader.time())["n1"].held
+
+
+@POLICIES
+@pytest.mark.parametrize("seed", range(3))
+def test_one_holder_if_the_forced_node_reboots_before_the_link_returns(policy: str, seed: int) -> None:
+    pair = stop_on_n1_without_a_leader(policy, seed)
+    activate = pair.world.activate
+    force_onto_n2(pair)
+    pair.set_power("n2", on=False)
+    pair.set_power("n2", on=True)
+    resumed = "n2" if policy == "gateway" else None  # Only a sole-owner record outlasts the reboot.
+    assert pair.active_after(6.0) == resumed
+    pair.heal()
+    assert pair.active_after(6.0) == resumed
+    pair.world.activate, pair.machines["n1"].guard.holder.stopped = activate, ()  # 'hasys start'
+    assert pair.active_after(3.0) == (resumed or "n1")
+    pair.cut_link()
+    pair.assert_stays_active(resumed or "n1", 6.0)
