@@ -17,6 +17,7 @@ from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.api.schema.redaction import hide_command
+from hasys.api.schema.resource_versions import rewind_event_position
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.api.schema.visibility import Visibility
@@ -183,8 +184,9 @@ class ClusterState:
         for removed in self.acknowledgements.keys() - self._groups.keys():
             del self.acknowledgements[removed]
 
-    def apply_object_changes(self, changes: Iterable[api.Change]) -> list[objects.Event]:
-        """Apply changes from the object watch, and return the events among them."""
+    def apply_object_changes(self, changes: Iterable[api.Change], version: int = 0) -> list[objects.Event]:
+        """Apply changes from the object watch of a server at ``version``, and return the events among them."""
+        self._last_event = rewind_event_position(self._last_event, version)
         events, groups = [], set()
         for change in changes:
             if change.type in (api.WatchResponse.SYNCED, api.WatchResponse.PROGRESS):

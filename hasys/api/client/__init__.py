@@ -224,7 +224,9 @@ class Client(ServerPool):
                 kinds=kinds, group=group, events=request_filter, labels=labels, node=node, **{"from": merger.version}
             )
 
-        responses = self.follow("/hasys.v1.Resources/Watch", request, api_pb2.WatchResponse, relist=merger.relist)
+        responses = self.follow(
+            "/hasys.v1.Resources/Watch", request, api_pb2.WatchResponse, relist=merger.relist, on_open=merger.on_open
+        )
         async with aclosing(responses):
             async for response in responses:
                 merged = merger.merge(response)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from hasys.api.schema.kinds import Ref, has_labels, metadata, ref_of
+from hasys.api.schema.resource_versions import is_in_lower_range, rewind_event_position
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
 
@@ -32,6 +33,8 @@ class WatchMerger:
         The version is compared first, because event numbers restart after a restore from a backup and versions do not.
         """
         self._listing = True
+        self._is_substitute = False
+        self._must_relist = False
         self.version = 0
         """The resource version to resume from, or 0 while a list is incomplete."""
 
@@ -41,15 +44,24 @@ class WatchMerger:
         version, number = self._last_event
         return f"e{number}@{version}" if number else ""
 
+    def on_open(self, is_substitute: bool) -> None:
+        """Record whether the next responses come from a substitute for this node's own server.
+
+        Such a server may belong to a generation that this node has left, so its lower versions replace nothing.
+        """
+        self._is_substitute = is_substitute
+
     def relist(self) -> None:
         """Prepare for a restarted watch, whose responses list all objects again."""
-        self._listing = True
+        self._listing, self._must_relist = True, False
         self._unseen = set(self._known)
         self.version = 0
 
     def merge(self, response: WatchResponse) -> WatchResponse:
         """Return the changes in the response that are new to the consumer."""
         merged = WatchResponse(resource_version=response.resource_version, missed_events=response.missed_events)
+        if not self._is_substitute:
+            self._last_event = rewind_event_position(self._last_event, response.resource_version)
         for change in response.changes:
             if change.type == WatchResponse.SYNCED:
                 self._delete_unseen(merged)
@@ -59,7 +71,7 @@ class WatchMerger:
                 self._listing = False
             else:
                 self._merge_change(change, merged)
-        if not self._listing:
+        if not self._listing and not self._must_relist:
             self.version = response.resource_version
         return merged
 
@@ -85,6 +97,10 @@ class WatchMerger:
             if old.uid != new.uid:  # deleted and recreated while disconnected
                 merged.changes.add(type=WatchResponse.DELETED, object=known)
                 known = None
+            elif is_in_lower_range(new.resource_version, old.resource_version):
+                if self._is_substitute:
+                    self._must_relist = True
+                    return
             elif old.resource_version >= new.resource_version:
                 return
         self._known[ref] = change.object

@@ -245,12 +245,13 @@ class ServerPool:
         relist: Callable[[], None],
         best: Callable[[ResponseT], bool] = lambda _: True,
         quiet: float | None = None,
+        on_open: Callable[[bool], None] = lambda _: None,
     ) -> AsyncGenerator[ResponseT, None]:
         """Yield the responses of an endless stream, reopening it whenever it breaks.
 
         ``relist`` is called when the next request must ask for the full state. If a response fails the ``best`` test,
         the client switches to a server that knows a leader. If a server sends nothing for ``quiet`` seconds, the client
-        switches to any other server.
+        switches to any other server. ``on_open`` learns whether a server substitutes for this node's own.
 
         Raise errors that a retry cannot fix. Raise ``Unavailable`` if the first response does not arrive within
         ``Context.patience``.
@@ -265,6 +266,7 @@ class ServerPool:
                 server, responded = await self.find(), False
                 call = server.stream(path, response)(request(), metadata=self.metadata)
                 local_watch, leader_watch = self._switch_to_local_when_available(server, call), None
+                on_open(local_watch is not None)
                 idle_timer = _start_idle_timer(server, call, quiet)
                 try:
                     async for message in call:

@@ -11,13 +11,14 @@ from typing import TypeVar
 from hasys.api.schema.cluster_timing import complete_timing
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
-from hasys.api.schema.event_filter import compile_filter
+from hasys.api.schema.event_filter import compile_filter, parse_cursor
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
 from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
+from hasys.api.schema.resource_versions import is_in_lower_range
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, nodes_missing_interface_report
 from hasys.api.server.adoption_locks import require_changeable
@@ -146,6 +147,8 @@ class ResourcesService:
             return
         matches, missed_count = None, 0
         if request.HasField("events"):
+            if is_in_lower_range(self._machine.revision, parse_cursor(request.events.after).version):
+                request.events.after = ""  # Another survivor's cursor would hide every future event.
             matches = compile_filter(request.events)
             missed_count = 0 if start else count_expired_after_cursor(self._machine.list("Event"), request.events)
         with self._streams.hold_stream_slot(call.caller):
