@@ -47,6 +47,10 @@ class CompetingSurvivors:
         """The survivor because of which no group may start here, or "". A failed link does not end this."""
         return "" if self._has_served or self._name not in self._state.membership.left_behind else self._name
 
+    def restore(self, peer: str) -> None:
+        """Continue to await the survivor that the previous store process awaited."""
+        self._name = peer
+
     def forget(self, peer: str) -> None:
         """Record that a peer does not compete, because it has given up its log or is confirmed to be off."""
         if peer == self._name:

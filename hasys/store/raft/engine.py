@@ -38,6 +38,7 @@ from hasys.store.log.proposals import ProposalQueue
 from hasys.store.log.shutdown_reasons import DiskFailed, YieldToSite
 from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
+from hasys.store.raft import awaited_survivor_file
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
 from hasys.store.shared_ports import SharedPorts
@@ -99,6 +100,7 @@ class RaftEngine:
         self._on_written: Listeners[[]] = Listeners()
         self._notified_state: tuple[object, ...] = ()
         self._notified_index = 0
+        self._saved_survivor = ""
         self._missing_voters: tuple[str, ...] = ()
         self._members: Membership | None = None
         self._on_members: Listeners[[]] = Listeners()
@@ -343,6 +345,10 @@ class RaftEngine:
         )
         if (age := await loop.run_in_executor(self._disk_thread, self._takeover_check.read_age)) is not None:
             core.competitors.record_no_takeover(age)
+        self._saved_survivor = await loop.run_in_executor(
+            self._disk_thread, awaited_survivor_file.read, self._data_dir, core.membership.generation_id
+        )
+        core.competitors.survivors.restore(self._saved_survivor)
         if self._shared_ports is not None:
             core.compactor.keep_log_short()
         core.set_timing(self._timing)  # a restored snapshot may have changed the timing
@@ -433,6 +439,7 @@ class RaftEngine:
             self._update_transport_peers(core, transport)
             for outgoing in core.take_outgoing_messages():
                 transport.send(outgoing)
+            self._save_awaited_survivor(core)
             self._start_disk_job(core, loop)
             self._timer.fire_no_later_than(core.next_deadline())
             self._notify_changes(core)
@@ -447,6 +454,11 @@ class RaftEngine:
         self._members = members
         transport.set_members(members.members)
         self._on_members()
+
+    def _save_awaited_survivor(self, core: RaftCore) -> None:
+        if (name := core.competitors.survivors.awaited) != self._saved_survivor:
+            self._saved_survivor = name
+            self._disk_thread.submit(awaited_survivor_file.write, self._data_dir, core.membership.generation_id, name)
 
     def _start_disk_job(self, core: RaftCore, loop: asyncio.AbstractEventLoop) -> None:
         job = core.take_disk_job(loop.time())

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
 
+from hasys.api.client import Client, load_context
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.node.recovery import survivor
 from hasys.store.backup_restore import decode_backup, parse_state
 from hasys.store.log_replacement import read_local_log
+from hasys.util import grpc_event_loop
+from hasys.v1 import api_pb2
 from tests.support.cli.fixtures import Run
 from tests.support.cli.join_servers import join_server_pids
 from tests.support.cli.real_cluster import RealCluster
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 
 __all__ = ["join_server_pids"]
 
@@ -56,6 +61,14 @@ def restart_without_log(cluster: RealCluster, *names: str) -> None:
     cluster.start(names)
 
 
+async def watch_with_cursor_of_another_survivor(cluster: RealCluster) -> list[str]:
+    request = api_pb2.WatchRequest(kinds=["Event"], events={"after": f"e99@{3 * RECOVERY_JUMP}"})
+    async with Client(load_context(cluster.directory / "client" / "client.yaml")) as client:
+        stream = client.follow("/hasys.v1.Resources/Watch", lambda: request, api_pb2.WatchResponse, lambda: None)
+        async with aclosing(stream):
+            return [change.object.event.reason for change in (await anext(stream)).changes]
+
+
 def test_last_of_three_prevails_over_two_members_that_return_together(cluster: RealCluster) -> None:
     cluster.init()
     cluster.kill("w")  # The next change is then certain to be in the survivor's log.
@@ -70,6 +83,7 @@ def test_last_of_three_prevails_over_two_members_that_return_together(cluster: R
     survivor.continue_alone(planned)
     create_group(cluster, "alone")
     assert "ContinuedAlone" in cluster.run_ok("events")
+    assert "ContinuedAlone" in grpc_event_loop.run(watch_with_cursor_of_another_survivor(cluster))
     with pytest.raises(Refused, match=pattern("survivor.has_quorum")):
         plan(cluster, "n2")
 
@@ -81,7 +95,7 @@ def test_last_of_three_prevails_over_two_members_that_return_together(cluster: R
     cluster.wait_until(lambda: "alone" in cluster.run("get", "groups").stdout, "the others have the survivor's state")
 
 
-def test_operator_chooses_between_two_survivors(cluster: RealCluster) -> None:
+def let_two_survivors_meet(cluster: RealCluster) -> None:
     cluster.init_options = ("--policy", "safe")
     cluster.init(["n1", "n2"])
     create_group(cluster, "before")
@@ -94,6 +108,24 @@ def test_operator_chooses_between_two_survivors(cluster: RealCluster) -> None:
 
     cluster.start(["n2"])
     cluster.wait_until(lambda: "hasys site yield NODE" in cluster.run("site", "yield").stderr, "the two have met")
+
+
+def test_idle_survivor_awaits_the_other_after_a_restart_until_it_is_confirmed_off(cluster: RealCluster) -> None:
+    def restart_and_confirm(group: str) -> str:
+        create_group(cluster, group)  # The store's earlier writes are then on disk too.
+        cluster.kill("n1")
+        cluster.start(["n1"])
+        cluster.wait_until_voter("n1")
+        return cluster.run_ok("site", "confirm", "--yes")
+
+    let_two_survivors_meet(cluster)
+    cluster.kill("n2")
+    assert has_message(restart_and_confirm("third"), "cli_site.confirmed", names="n2")
+    assert has_message(restart_and_confirm("fourth"), "cli_site.nothing_to_confirm")
+
+
+def test_operator_chooses_between_two_survivors(cluster: RealCluster) -> None:
+    let_two_survivors_meet(cluster)
     cluster.wait_until(lambda: cluster.run("site", "yield", "n1", "--yes").exit_code == 0, "n1 yields")
     restart_without_log(cluster, "n1")
     cluster.wait_until_voter("n1")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.store.log.membership import Membership
+from hasys.store.raft import awaited_survivor_file
 from hasys.store.raft.competing_survivors import CompetingSurvivors, first_term_after
 from hasys.v1.raft_pb2 import Hello
 from tests.support.store.backups import config
@@ -76,3 +78,15 @@ def test_guard_of_the_other_survivor_is_answered_only_after_it_has_yielded(survi
     assert survivors.admit_guard("n2", OTHER_TERM + 1, is_holding=False, has_joined=True)
     assert survivors.find_term_above(OTHER_TERM + 1) > OTHER_TERM + 1
     assert not survivors.find_term_above(OWN_TERM + 5), "a deposed leader must not disturb its successor"
+
+
+def test_saved_wait_ends_with_its_generation(tmp_path: Path) -> None:
+    awaited_survivor_file.write(tmp_path, 9, "n2")
+    assert [awaited_survivor_file.read(tmp_path, generation_id) for generation_id in (9, 11)] == ["n2", ""]
+
+
+@pytest.mark.parametrize(("is_holding", "awaited"), [(True, ""), (False, "n2")])
+def test_restored_wait_stops_no_running_group(survivors: CompetingSurvivors, is_holding: bool, awaited: str) -> None:
+    survivors.restore("n2")
+    survivors.admit_guard("n1", OWN_TERM, is_holding=is_holding, has_joined=True)
+    assert (survivors.present, survivors.awaited) == ("", awaited)
