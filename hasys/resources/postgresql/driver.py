@@ -38,6 +38,8 @@ class ReplicaHandle(Protocol):
 
     def record_store(self, epoch: int) -> ReplicaRecordStore: ...
 
+    def adopt_primary(self, epoch: int) -> None: ...
+
     async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None: ...
 
     def peers(self) -> Sequence[Peer]: ...
@@ -80,10 +82,24 @@ class PostgreSQLDriver(Driver):
         return (CgroupTarget(str(self._handle.cgroup)),)
 
     async def adopt(self) -> bool:
-        return self.context.is_adopting() or self._paths.is_record_current(self._paths.load_record())
+        if (epoch := self._find_primary_epoch()) is not None:
+            self._handle.adopt_primary(epoch)
+        return self.context.is_adopting() or epoch is not None
+
+    def _find_primary_epoch(self) -> int | None:
+        """Return the epoch under which a driver last ran the primary, if it is this one or this one continues it."""
+        record = self._paths.load_record()
+        epoch = record.get("continues", self.context.instance.epoch)
+        return epoch if isinstance(epoch, int) and self._paths.is_record_current(record) else None
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, PostgreSQLDriver) and previous._handle is self._handle
+
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        assert isinstance(previous, PostgreSQLDriver)
+        if (epoch := previous._find_primary_epoch()) not in (None, self.context.instance.epoch):
+            self._paths.save_record(continues=epoch)  # The leader has adopted a quorum override.
 
     async def run(self) -> None:
         """Run the primary, and restart it in place before giving up: it has all commits, as does its synchronous

@@ -1,15 +1,19 @@
 """Tests that a database replica is a standby or the primary as its group moves, and ends with its resource."""
 
+from unittest.mock import create_autospec
+
 import anyio
 import pytest
 
 from hasys.api.schema.kinds import wrap
 from hasys.guard.client import OverrideStarted
-from hasys.model.database_replica_record import Pair
+from hasys.model.database_replica_record import Pair, ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.replicas.postgresql.manager import BROKEN_RETRY_SECONDS
+from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeRecordKeeper
+from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
@@ -64,6 +68,56 @@ async def test_primary_of_an_adopted_override_does_not_follow_while_it_waits_for
         await anyio.sleep(1)
         assert "db follows n2" not in (log := agent.take_log())
         assert "db leads" in log
+
+
+async def leave_primary_of_override(directory):
+    """Run an agent that starts the primary under an override at epoch 2, and end only that agent."""
+    async with running_agent(directory) as agent:
+        agent.guard.overrides["web"] = OverrideStarted("web", 2)
+        agent.put(node("n2"), assigned_group("n2"), database())
+        agent.permit("web", 2)
+        await anyio.sleep(1)
+        assert "db leads" in agent.take_log()
+
+
+@pytest.mark.parametrize("epoch", [2, 3])
+async def test_new_agent_does_not_demote_the_primary_while_it_waits_for_a_permit(tmp_path, epoch):
+    await leave_primary_of_override(tmp_path)
+    async with running_agent(tmp_path) as agent:
+        if epoch == 3:
+            agent.guard.overrides["web"] = OverrideStarted("web", 2)
+        agent.put(node("n2"), assigned_group("n1", epoch), database())
+        await anyio.sleep(1)
+        assert agent.take_log() == ["gate", f"plan web@{epoch} v1: db"]
+        agent.guard.overrides.clear()
+        agent.put(assigned_group("n2", 4, previous_node="n1", previous_epoch=epoch))
+        await anyio.sleep(1)
+        assert agent.take_log() == ["stop db", f"release web@{epoch}", "db follows n2"]
+
+
+@pytest.mark.parametrize(
+    ("agents_with_override", "has_override", "is_populated", "is_running"),
+    [(0, True, True, True), (1, False, True, True), (0, False, True, False), (0, True, False, False)],
+    ids=["adopted", "agent-restarts-again", "unrelated-epoch", "server-is-gone"],
+)
+async def test_new_agent_continues_the_primary_of_an_adopted_override(
+    tmp_path, monkeypatch, agents_with_override, has_override, is_populated, is_running
+):
+    await leave_primary_of_override(tmp_path)
+    for _ in range(agents_with_override):
+        async with running_agent(tmp_path) as agent:
+            agent.guard.overrides["web"] = OverrideStarted("web", 2)
+            agent.put(node("n2"), assigned_group("n1", 3), database())
+            await anyio.sleep(1)
+    monkeypatch.setattr(Cgroup, "is_populated", lambda self: is_populated)
+    keeper = create_autospec(TwoNodeRecordKeeper, instance=True, record=ReplicaRecord(primary="n1", epoch=2))
+    async with running_agent(tmp_path) as agent:
+        agent.guard.overrides = {"web": OverrideStarted("web", 2)} if has_override else {}
+        agent.put(node("n2"), assigned_group("n1", 3), database())
+        agent.replicas.get_or_create_replica(database()).keeper = keeper
+        agent.permit("web", 3)
+        await anyio.sleep(1)
+    assert keeper.acquire.await_args.kwargs == {"is_running": is_running}
 
 
 async def test_replica_follows_new_primary_after_switchover(tmp_path):

@@ -184,7 +184,9 @@ class ManagedReplica(ReplicaRecordClient):
         """What the files say about the replica's past. It is read only while the record names no primary."""
         self._last_report = pb.CopyStatus()
         self._is_driven = False
-        """Whether a driver has begun to run the primary, and has not stopped it yet."""
+        """Whether a driver has adopted the primary or has begun to run it, and has not stopped it yet."""
+        self._adopted_epoch: int | None = None
+        """The argument of :meth:`adopt_primary`, until the record has been acquired or the server is stopped."""
         self.keeper: TwoNodeRecordKeeper | None = None
         """The keeper of this node's copy of the record, in a cluster of two nodes without a witness."""
         self._resource = resource
@@ -270,12 +272,17 @@ class ManagedReplica(ReplicaRecordClient):
         await keeper.synchronize()
         return self.record
 
+    def adopt_primary(self, epoch: int) -> None:
+        """Leave the server as an earlier driver has run it under ``epoch``. The group has stayed here since then."""
+        self._is_driven, self._adopted_epoch = True, epoch
+
     async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None:
         """Wait until this node may change the record under ``epoch``. See :meth:`TwoNodeRecordKeeper.acquire`."""
         self._is_driven = True
         if self.keeper is not None:
-            was_adopted = self.record.epoch == epoch and Cgroup(self.cgroup).is_populated()
+            was_adopted = self.record.epoch in (epoch, self._adopted_epoch) and Cgroup(self.cgroup).is_populated()
             await self.keeper.acquire(epoch, on_wait, is_running=was_adopted or self._is_promoted())
+        self._adopted_epoch = None
 
     def _is_promoted(self) -> bool:
         return self.status.state in (ReplicaState.PRIMARY, ReplicaState.PROMOTING)
@@ -311,7 +318,7 @@ class ManagedReplica(ReplicaRecordClient):
         """Start following the primary, unless the replica already does or a driver is running it."""
         group = self._context.cache.groups.get(self.ref.group)
         if self._is_driven and group is not None and group.status.assignment.node == self._context.node:
-            return  # The leader has adopted a quorum override, and the guard has yet to permit the new epoch.
+            return  # The primary only waits for a permit, for example after the leader has adopted an override.
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
             self._context.tasks.start_soon(self._follow_primary, self._scope, self._idle)
@@ -482,7 +489,7 @@ class ManagedReplica(ReplicaRecordClient):
 
     async def stop(self, *, force: bool) -> None:
         """Take control of the replica and stop its server. See :meth:`PostgresReplica.stop`."""
-        self._is_driven = False
+        self._is_driven, self._adopted_epoch = False, None
         await self.stop_following()
         try:
             replica = await self.get_replica()
