@@ -88,6 +88,8 @@ class GuardDependencies:
     """Detects a clone of this machine (two nodes without a third voter)."""
     peer_addresses: Mapping[str, str] = field(default_factory=dict)
     """Maps each address of this node to the peer's address in the same network."""
+    outside_pair: Collection[str] = ()
+    """The voters that get no group in the last-node mode: a witness, and the absent one."""
     key_generation: int = 0
     """The key generation to which ``key`` is bound (:mod:`hasys.guard.key_generation_watcher`)."""
     crash_log_file: CrashLogFile | None = None

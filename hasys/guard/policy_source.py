@@ -72,6 +72,7 @@ class NodePolicySource:
         others = (member for member in config.voters if member.name != config.name and member.runs_groups)
         peer = min(others, key=lambda member: member.name == config.absent_voter, default=config.me)
         deps.peer_addresses = dict(zip(config.me.addresses, peer.addresses, strict=False))
+        deps.outside_pair = {m.name for m in config.voters if not m.runs_groups or m.name == config.absent_voter}
         deps.arbiter = arbiter_worker.start_worker(config, self._loop, deps.clock)
         deps.gateway = self._build_gateway(deps, config, peer.name) if config.policy == GATEWAY else None
         if self._may_have_records and deps.gateway is None:

@@ -27,7 +27,7 @@ class StoreProber:
     def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
         self._deps, self._state = deps, state
         self.replied_at = -math.inf
-        """When a store on another machine last replied."""
+        """When the store of another node that may have groups last replied."""
         self._numbers = itertools.count(1)
         self._unanswered: Counter[NetworkPath] = Counter()
         """The number of probes sent on each path since its last reply."""
@@ -54,7 +54,8 @@ class StoreProber:
 
     def on_reply(self, reply: ProbeReply) -> None:
         """Record a store's reply. Large probes that were lost along with small ones say nothing about packet size."""
-        self.replied_at = self._deps.clock()
+        if reply.path.store not in self._deps.outside_pair:
+            self.replied_at = self._deps.clock()
         if self._unanswered.pop(reply.path, 0) > 1 and not reply.path.large:
             self._unanswered.pop(reply.path._replace(large=True), None)
 

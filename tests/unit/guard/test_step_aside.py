@@ -182,23 +182,25 @@ def test_node_without_an_agent_fences_only_what_the_leader_can_replace():
 
 
 @pytest.mark.parametrize(
-    ("policy", "groups", "has_peer", "is_killed"),
+    ("policy", "groups", "other_store", "is_killed"),
     [
-        ("safe", {}, True, True),
-        ("safe", {}, False, False),
-        ("safe", {"web": (1, 1)}, True, False),
-        ("", {}, True, False),
+        ("safe", {}, "n2", True),
+        ("safe", {}, "", False),
+        ("safe", {}, "witness", False),
+        ("safe", {"web": (1, 1)}, "n2", False),
+        ("", {}, "n2", False),
     ],
 )
-def test_store_of_a_standby_whose_disk_hangs_leaves_the_pair(policy, groups, has_peer, is_killed):
+def test_store_of_a_standby_whose_disk_hangs_leaves_the_pair(policy, groups, other_store, is_killed):
     node, kills = GuardHarness(disk=FakeFileWriter(), policy=policy) if policy else GuardHarness(), []
     node.guard.deps.disk_probe = DiskProbe(Path("/data"), node.loop, lambda done: None)
     node.guard.deps.kill_store = lambda: kills.append(node.loop.time)
+    node.guard.deps.outside_pair = {"witness"}
     node.guard.start()
     node.advance(9, **groups)
     assert not kills
-    if has_peer:
-        node.guard.store_prober.on_reply(SimpleNamespace(path=NetworkPath("n2", 0, False)))
+    if other_store:
+        node.guard.store_prober.on_reply(SimpleNamespace(path=NetworkPath(other_store, 0, False)))
     node.advance(3, **groups)
     assert bool(kills) == is_killed
 
