@@ -284,7 +284,8 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     """Confirm that NODE is powered off.
 
     Its leases are treated as expired immediately. If the node is not off, two nodes may serve the same address and
-    write the same data. Check the machine first.
+    write the same data. Check the machine first. Keep it off until it can reach the other members, because it may
+    start its groups again if it boots in isolation.
     """
     if not (yes or _is_dry_run()):
         _confirm(
