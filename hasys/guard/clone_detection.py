@@ -62,6 +62,8 @@ class CloneDetector:
         self._probing = False
         self._cut_off_at: dict[str, float] = {}
         """When the probes for each waiting group last reached nobody."""
+        self.member_seen_at = float("-inf")
+        """When the store of another member last answered a keep-alive."""
         self._planned: set[str] = set()
         """The groups whose addresses were known at the last probe.
 
@@ -89,7 +91,10 @@ class CloneDetector:
             self._last_seen.clear()
         self._probing = bool(probed)
         network_problem = self._track_cut_off_groups(waiting, faults, now)
-        self._holder.unprobed = frozenset((waiting.keys() - self._planned) | self._cut_off_at.keys())
+        awaiting_leader = self._find_groups_awaiting_leader(waiting, now)
+        if awaiting_leader and self._holder.is_isolated(now):
+            network_problem = network_problem or _describe_wait_for_leader(min(awaiting_leader))
+        self._holder.unprobed = frozenset((waiting.keys() - self._planned) | self._cut_off_at.keys() | awaiting_leader)
         self._planned = waiting.keys() & self._state.persistent.plans.keys()
         unique = answers_are_due and not any(claim.address in self._peers for claim in self._recent_address_claims())
         if unique or not waiting or self._holder.held_groups():
@@ -131,6 +136,17 @@ class CloneDetector:
             reason=dead[waiting[cut_off[0]][0].interface],
         )
 
+    def _find_groups_awaiting_leader(self, waiting: Mapping[str, list[Address]], now: float) -> set[str]:
+        """Return the groups without an address to probe, if this is a booted last node that reaches another member.
+
+        An operator may have moved them, and has powered this node on because its network works. If its store cannot
+        join, there may be no leader to tell it so.
+        """
+        if self._holder.stage != TOKENS or now - self.member_seen_at >= self._holder.isolation_timeout:
+            return set()
+        stopped = (waiting.keys() & self._planned).difference(self._state.persistent.held)
+        return {group for group in stopped if all(address.interface == "lo" for address in waiting[group])}
+
     def find_replaced_groups(self) -> list[str]:
         """Return the watched groups for whose address another machine answers."""
         claimed = {claim.address for claim in self._recent_address_claims()}
@@ -165,6 +181,15 @@ class CloneDetector:
                 for a, b in self._peers.items()
             ):
                 yield claim
+
+
+def _describe_wait_for_leader(group: str) -> str:
+    return msg(
+        "guard.awaits_leader",
+        "{group} is not started because another node may run it unseen: a member answers, but no leader does; repair "
+        "the store of this node, or power the other members off",
+        group=group,
+    )
 
 
 def _describe_address_conflict(contested: Mapping[str, AddressClaim]) -> str:

@@ -190,6 +190,8 @@ class Guard:
         self._last_datagram = data
         if remote:
             self.takeover.on_peer_contact(self.now())
+            if self._clone_detector is not None:
+                self._clone_detector.member_seen_at = self.now()
         if (
             isinstance(message, Grant)
             and self._clone_detector is not None

@@ -2,7 +2,7 @@
 
    The log is one register, and a lease ends at an arbitrary moment: Raft, deposed leaders and clocks are left to
    tests/sim. Any step can be delayed forever, which covers crashes and partitions. A node that an operator has
-   confirmed to be off keeps its token and its mode on disk, and boots within reach of the leader.
+   confirmed to be off keeps its token and its mode on disk, and counts as off until a leader answers it.
 
    BREAK=1: a node takes a token by a local timer
    BREAK=2: the log does not record a former holder
@@ -12,6 +12,7 @@
    BREAK=6: the leader does not answer a guard that returns in an outdated mode
    BREAK=7: the leader grants a group to a guard in an outdated mode
    BREAK=8: the leader believes the replica record of an owner that has left the pair
+   BREAK=9: a node that was confirmed to be off uses its token before a leader has answered
 */
 #define MAJORITY 0
 #define LEASES 1
@@ -49,6 +50,7 @@ active [2] proctype node() {
   /* The operator's confirmation, and the next boot. */
   :: d_step { off[me] = 1; lease[me] = 0 }
   :: d_step { off[me] -> off[me] = 0; token[me] = token[me] && (outdated -> BREAK == 6 : assigned == me) }
+  :: d_step { off[me] && BREAK == 9 -> off[me] = 0 }
 
   /* The leader's steps for this node: assign, forget a former holder, grant, drop from the pair. */
   :: d_step { assigned != me && !off[me] -> assigned = me; former[me] = 0; former[other] = (BREAK != 2) }

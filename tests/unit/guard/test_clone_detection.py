@@ -12,11 +12,12 @@ from hasys.guard.clone_detection import AddressClaim
 from hasys.guard.fence_plan_entries import Address
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
+from hasys.lease.wire import LeaderHint, encode
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.node.recovery.quorum_override import _explain_fault
 from tests.proofs import proves
-from tests.support.guard.fakes import TIMING, GuardHarness
-from tests.support.guard.token_harness import IP, PLAN, DeferredWriter, TokenHarness
+from tests.support.guard.fakes import KEY, TIMING, GuardHarness
+from tests.support.guard.token_harness import APP, IP, PLAN, DeferredWriter, TokenHarness
 from tests.support.messages import has_message
 
 OWN, PEER, OTHER_MAC = "10.77.0.1", "10.77.0.2", "02:00:00:00:00:09"
@@ -100,6 +101,31 @@ def test_last_node_listens_on_a_working_network_before_it_starts(fault: Interfac
 @pytest.mark.parametrize("fault", [replace(NO_GATEWAY, gateway=False), replace(NO_CARRIER, interface="eth1")])
 def test_last_node_starts_if_its_dead_peers_explain_the_fault(fault: InterfaceFault) -> None:
     assert boot_last_node(fault).is_serving
+
+
+@pytest.mark.parametrize(
+    ("interface", "stage", "is_remote", "waits"),
+    [
+        ("", TOKENS, True, True),
+        ("lo", TOKENS, True, True),
+        ("eth0", TOKENS, True, False),
+        ("", TOKENS, False, False),
+        ("", "", True, False),
+    ],
+)
+def test_last_node_that_reaches_a_member_awaits_a_leader_unless_it_can_probe(
+    interface: str, stage: str, is_remote: bool, waits: bool
+) -> None:
+    node = BootedNode(stage=stage)
+    node.guard.plan(replace(PLAN, entries=(APP, replace(IP, interface=interface)) if interface else (APP,)))
+    for _ in range(2 * ISOLATION_TTLS):
+        last = node.sockets.sent[-1]
+        node.guard.on_datagram(encode(LeaderHint("demo", "n1", last.seq, last.nonce, ""), KEY), remote=is_remote)
+        node.advance_isolated(TIMING.ttl)
+    assert ("web" not in node.holder.held_groups()) == waits
+    assert has_message(node.guard.health().message, "guard.awaits_leader") == waits
+    node.advance_isolated(WAIT_SECONDS)
+    assert "web" in node.holder.held_groups()
 
 
 def test_last_node_gives_a_late_agent_time_to_check_the_network() -> None:
