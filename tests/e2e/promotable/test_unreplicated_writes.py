@@ -1,0 +1,80 @@
+"""Test that neither a drain nor a recovery discards writes that only the primary has."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from hasys.lab.cluster import CommandFailed
+from tests.support.messages import pattern
+from tests.support.promotable.products import MariaDB, Redis
+from tests.support.promotable.service import TIMEOUT_SECONDS, PromotableService, promotable_service
+
+pytestmark = [pytest.mark.deep, pytest.mark.timeout(400)]
+UNREPLICATED = "written_only_here"
+
+
+def run_on(service: PromotableService, node: str, *command: str) -> str:
+    return service.cluster.machine(node).run(*service.cluster.command(*command), timeout=TIMEOUT_SECONDS)
+
+
+def cut_off_redis_replica(service: PromotableService, primary: str) -> None:
+    service.cluster.machine(primary).run("redis-cli", "acl", "setuser", "default", "-psync", "-sync")
+    service.cluster.machine(primary).run("redis-cli", "client", "kill", "type", "replica")
+    service.wait_for_writes()
+
+
+def assert_quarantined(service: PromotableService, node: str) -> None:
+    service.until(lambda: "DataQuarantined" in service.cluster.hasys("events", "-o", "json"), "the quarantine")
+    config = str(service.cluster.folder / node / "node.yaml")
+    (entry,) = json.loads(run_on(service, node, "quarantine", "list", "-o", "json", "--config", config))
+    assert service.cluster.machine(node).run("grep", "-rl", UNREPLICATED, entry["location"])
+
+
+def test_redis_is_drained_only_without_lag_and_keeps_its_writes_after_a_recovery() -> None:
+    with promotable_service(Redis(syncs_each_write=True), profile="wan") as service:
+        cluster, lab = service.cluster, service.lab
+        cluster.apply(service.manifest())
+        assert service.wait_settled() == "n1"
+        cut_off_redis_replica(service, "n1")
+        with pytest.raises(CommandFailed, match=pattern("promotable.behind_primary", node="n1")):
+            cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
+        assert service.is_promoted("n1")
+        cluster.machine("n1").run("redis-cli", "acl", "setuser", "default", "+@all")
+        cluster.wait_running(service.group, "n2", TIMEOUT_SECONDS)
+        cluster.hasys("undrain", "n1")
+        assert not service.find_lost_writes(service.wait_settled())
+
+        cut_off_redis_replica(service, "n2")
+        cluster.machine("n2").run("redis-cli", "set", UNREPLICATED, "1")
+        for name in ("w", "n2"):
+            lab.power_off(name)
+        print(run_on(service, "n1", "recover", "--yes", "--accept-loss"))
+        service.wait_for_writes()
+        for name in ("w", "n2"):
+            lab.power_on(name)
+        assert service.wait_settled() == "n1"
+        assert_quarantined(service, "n2")
+        service.assert_one_primary()
+
+
+def test_mariadb_is_drained_and_keeps_its_commits_after_an_accepted_loss() -> None:
+    with promotable_service(MariaDB(), profile="wan") as service:
+        cluster, lab = service.cluster, service.lab
+        cluster.apply(service.manifest())
+        assert service.wait_settled() == "n1"
+        cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
+        cluster.hasys("undrain", "n1")
+        assert service.wait_settled() == "n2"
+        assert not service.find_lost_writes("n2")
+
+        cluster.machine("n1").run("mariadb", "-e", "STOP SLAVE IO_THREAD")
+        cluster.machine("n2").run("mariadb", "-e", f"CREATE DATABASE {UNREPLICATED}", timeout=TIMEOUT_SECONDS)
+        service.until(lambda: "can be promoted" not in service.resource_message(), "n1 to be ruled out")
+        lab.power_off("n2")
+        service.until(lambda: service.latest_status()["phase"] == "Blocked", "the group to wait for n2")
+        options = ("--force", "--accept-loss", "--to", "n1", "--yes")
+        cluster.hasys("failover", service.group, *options, timeout=TIMEOUT_SECONDS)
+        lab.power_on("n2")
+        assert_quarantined(service, "n2")
