@@ -37,6 +37,8 @@ FREEZING = 30
 """Guards can freeze a group whose lease expires. Keep-alives and grants carry the evidence for a thaw."""
 PROMOTABLE_MOVE_CHECK = 30
 """The destination of a drain or a failback confirms that its promotable instances keep up."""
+STAGED_COPIES = 30
+"""Nodes can copy a directory to a new volume provisionally, so that the service can still be given back."""
 POSTGRESQL_REPAIR = 30
 """Agents can change the settings of a PostgreSQL server that is down."""
 NODE_REPLIES = 29

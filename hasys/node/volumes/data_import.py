@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.model import mount_table
@@ -18,10 +20,12 @@ from hasys.util.files import sync_directory
 TEMP_MOUNT_PREFIX = "/run/hasys-volume-"
 """The prefix of the path at which the volume is mounted during the copy."""
 COPY_MARKER = ".hasys-copying"
-"""A file that exists on the volume until the copy is complete.
+"""A file that exists while the root of the volume has only a part of the copy.
 
 A volume that has files but no marker has been in use and is never overwritten.
 """
+STAGING_DIRECTORY = ".hasys-staged"
+"""Holds the copy until it is committed. No service finds it there, so it never has data that the source lacked."""
 _LOST_AND_FOUND = "lost+found"
 """Databases mistake this directory for one of their own. fsck(8) recreates it when necessary."""
 
@@ -55,10 +59,21 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
 
     An interrupted copy starts again from the beginning. Raises :class:`Refused`.
     """
-    current_mount = provisioning.find_mount_point(plan.device)
-    if current_mount.startswith(TEMP_MOUNT_PREFIX):
+    with mounted(plan) as mount_point:
+        return copy_if_volume_unused(mount_point, directory)
+
+
+def remove_abandoned_mount(plan: VolumePlan) -> None:
+    """Unmount the volume if a copy that was killed has left it mounted. Raises :class:`Refused`."""
+    if (current_mount := provisioning.find_mount_point(plan.device)).startswith(TEMP_MOUNT_PREFIX):
         volumes_host.run("umount", current_mount)
-    elif current_mount:
+
+
+@contextmanager
+def mounted(plan: VolumePlan) -> Iterator[Path]:
+    """Promote the volume and mount it at a temporary path while the block runs. Raises :class:`Refused`."""
+    remove_abandoned_mount(plan)
+    if current_mount := provisioning.find_mount_point(plan.device):
         raise Refused(
             msg("volume_step.device_mounted", "{device} is in use at {path}", device=plan.device, path=current_mount)
         )
@@ -66,7 +81,7 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
     mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
     volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point)
     try:
-        return copy_if_volume_unused(Path(mount_point), directory)
+        yield Path(mount_point)
     finally:
         volumes_host.run("umount", mount_point, timeout=provisioning.LONG_TIMEOUT_SECONDS)
         os.rmdir(mount_point)  # never recursively: it may still be mounted
@@ -75,7 +90,16 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
 
 def copy_if_volume_unused(mount_point: Path, directory: str) -> bool:
     """Copy ``directory`` to the mounted volume and return True, or return False if the volume has been in use."""
-    marker = mount_point / COPY_MARKER
+    if is_staged := stage_copy(mount_point, directory):
+        commit_copy(mount_point)
+    return is_staged
+
+
+def stage_copy(mount_point: Path, directory: str) -> bool:
+    """Replace the staged copy of ``directory`` and return True, or return False if the volume has been in use."""
+    marker, staging = mount_point / COPY_MARKER, mount_point / STAGING_DIRECTORY
+    if staging.exists():
+        shutil.rmtree(staging)
     existing = [path for path in mount_point.iterdir() if path.name not in (COPY_MARKER, _LOST_AND_FOUND)]
     if existing and not marker.exists():
         return False
@@ -90,15 +114,31 @@ def copy_if_volume_unused(mount_point: Path, directory: str) -> bool:
                     path=directory,
                 )
             )
-    marker.touch()
-    sync_directory(mount_point)
     for path in existing:
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
-    if os.path.isdir(directory):
-        volumes_host.run("cp", "-a", f"{directory}/.", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
     if (mount_point / _LOST_AND_FOUND).is_dir() and not any((mount_point / _LOST_AND_FOUND).iterdir()):
         (mount_point / _LOST_AND_FOUND).rmdir()
+    staging.mkdir()
+    shutil.copymode(mount_point, staging)
+    if os.path.isdir(directory):
+        volumes_host.run("cp", "-a", f"{directory}/.", str(staging), timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    volumes_host.run("sync", "-f", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    return True
+
+
+def commit_copy(mount_point: Path) -> None:
+    """Move a complete staged copy to the root of the volume, which takes the owner and attributes of the source."""
+    marker, staging = mount_point / COPY_MARKER, mount_point / STAGING_DIRECTORY
+    entries = list(staging.iterdir())
+    marker.touch()
+    sync_directory(mount_point)
+    for path in entries:
+        if path.name == _LOST_AND_FOUND and path.is_dir() and not any(path.iterdir()):
+            path.rmdir()
+        else:
+            path.rename(mount_point / path.name)
+    volumes_host.run("cp", "-a", f"{staging}/.", str(mount_point))
+    staging.rmdir()
     volumes_host.run("sync", "-f", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
     marker.unlink()
     sync_directory(mount_point)
-    return True

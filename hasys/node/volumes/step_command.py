@@ -53,6 +53,22 @@ def check(name: str, disk: str, size: int, fs: str) -> steps.HostFacts:
     return reply
 
 
+def first(text: str) -> None:
+    plan = from_json(text)
+    data_import.remove_abandoned_mount(plan)  # It would prevent the demotion.
+    provisioning.initialize_first_replica(plan)
+
+
+def stage(text: str, folder: str) -> bool:
+    with data_import.mounted(from_json(text)) as mount_point:
+        return data_import.stage_copy(mount_point, folder)
+
+
+def commit(text: str) -> None:
+    with data_import.mounted(from_json(text)) as mount_point:
+        data_import.commit_copy(mount_point)
+
+
 def state(resource: str, device: str) -> steps.VolumeState:
     try:
         volume = volumes_host.read_status(resource, device)
@@ -126,9 +142,11 @@ def get_handlers() -> Handlers:
         (
             steps.check.handled_by(check),
             steps.make.handled_by(lambda text, node: provisioning.provision_replica(from_json(text), node)),
-            steps.first.handled_by(lambda text: provisioning.initialize_first_replica(from_json(text))),
+            steps.first.handled_by(first),
             steps.used.handled_by(lambda folder: data_import.disk_usage(folder)),
             steps.fill.handled_by(lambda text, folder: data_import.import_directory(from_json(text), folder)),
+            steps.stage.handled_by(stage),
+            steps.commit.handled_by(commit),
             steps.state.handled_by(state),
             steps.connect.handled_by(volumes_repair.connect),
             steps.let_go.handled_by(volumes_repair.isolate_split_brain_victim),

@@ -360,12 +360,16 @@ async def execute_install(
     # A group with managed data is kept even if it fails.
     expiry = pb.UnfinishedCommand.GroupStarted if undo.has_managed_data else pb.UnfinishedCommand.GroupRunning
     async with track_command(cluster, group, plan.command, remedy, expiry=expiry, undo=saved) as tracked:
+
+        async def rule_out_undo() -> None:
+            nonlocal is_on_volume
+            await tracked.update(remedy=repeat, undo="")
+            is_on_volume = True
+
         try:
             await check_server_requirements(cluster, plan.nodes, steps, PREPARE_TIMEOUT_SECONDS)
             if plan.volume is not None:
-                await tracked.update(remedy=repeat, undo="")
-                is_on_volume = True
-                await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
+                await module_volume_setup.copy_data(cluster, plan.volume, on_progress, rule_out_undo)
             await apply()
             await wait()
         except (asyncio.CancelledError, HasysError, OSError) as error:

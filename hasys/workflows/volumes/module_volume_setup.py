@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import shlex
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import volume_steps
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import Refused
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.tracking import wait_for_abandoned_steps
 from hasys.workflows.volumes import create
 
 if TYPE_CHECKING:
@@ -75,14 +78,25 @@ async def create_volume(
     cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress
 ) -> None:
     """Create the volume. The service is not affected yet. Raises :class:`Refused`."""
+    # The copy of an interrupted attempt continues on its node, and keeps the volume mounted.
+    copies = (volume_steps.stage, volume_steps.commit, volume_steps.fill)
+    await wait_for_abandoned_steps(cluster, [shlex.join(step.prefix) for step in copies], volume_steps.stage.timeout)
     await create.provision_replicas(
         cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description, on_progress
     )
 
 
-async def copy_data(cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress) -> None:
-    """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`."""
-    first = volume.nodes[0]
+async def copy_data(
+    cluster: Client,
+    volume: PendingVolume,
+    on_progress: ProgressCallback = ignore_progress,
+    before_commit: Callable[[], Awaitable[None]] | None = None,
+) -> None:
+    """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`.
+
+    Until ``before_commit`` is called, the service may resume in its directory, because another attempt copies it again.
+    """
+    first, plan = volume.nodes[0], volume.plan.to_json()
     on_progress(
         msg(
             "volume_workflow.copying_data",
@@ -92,9 +106,16 @@ async def copy_data(cluster: Client, volume: PendingVolume, on_progress: Progres
             device=volume.plan.device,
         )
     )
-    is_filled = await call_step(
-        cluster, first, volume_steps.fill(volume.plan.to_json(), volume.directory), volume.description
-    )
+    clusters = (await cluster.list("Cluster")).objects
+    can_stage = all(obj.cluster.status.level >= cluster_level.STAGED_COPIES for obj in clusters)
+    stage = volume_steps.stage(plan, volume.directory)
+    is_filled = can_stage and await call_step(cluster, first, stage, volume.description)
+    if before_commit is not None:
+        await before_commit()
+    if is_filled:
+        await call_step(cluster, first, volume_steps.commit(plan), volume.description)
+    elif not can_stage:
+        is_filled = await call_step(cluster, first, volume_steps.fill(plan, volume.directory), volume.description)
     if not is_filled:
         on_progress(
             msg(

@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, cast
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from hasys.api.client import Client
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import load
-from hasys.model.cluster_level import MIGRATION_LEVEL
+from hasys.api.schema.node_steps.base import StepCall
+from hasys.model.cluster_level import MIGRATION_LEVEL, STAGED_COPIES
 from hasys.model.errors import Refused, TimedOut
 from hasys.modules.builtin import builtin_modules, find_shared_part
 from hasys.modules.definition import Module, parse_module
@@ -23,6 +25,7 @@ from hasys.workflows.installation import modules
 from hasys.workflows.installation.preflight import may_accept_clients
 from hasys.workflows.installation.upgrade import OBJECTS_KEY
 from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
+from hasys.workflows.volumes import module_volume_setup
 from tests import ROOT
 from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster
@@ -211,6 +214,35 @@ def test_failed_preparation_restores_each_server_as_it_was(servers: Servers) -> 
     with pytest.raises(Refused, match=pattern("module_install.given_back", names="n1, n2")):
         install(servers)
     assert servers.units == {"n1": {"enabled", "active"}, "n2": {"enabled"}}
+
+
+@pytest.mark.parametrize("error", [Refused("the disk is full"), asyncio.CancelledError()])
+@pytest.mark.parametrize(
+    ("level", "failing_step", "is_given_back"),
+    [(STAGED_COPIES, 1, True), (STAGED_COPIES, 2, False), (STAGED_COPIES - 1, 1, False)],
+)
+def test_service_is_given_back_unless_its_copy_on_a_volume_may_be_final(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, error: BaseException, level: int, failing_step: int,
+    is_given_back: bool,
+) -> None:  # fmt: skip
+    send, remedies = AsyncMock(), []
+
+    async def call_step(cluster: Client, node: str, call: StepCall[Any], reason: str) -> bool:
+        remedies.append(send.call_args.args[1].remedy)  # A killed command would leave this one.
+        if len(remedies) == failing_step:
+            raise error
+        return True
+
+    monkeypatch.setattr("hasys.workflows.tracking._send", send)
+    monkeypatch.setattr(module_volume_setup, "call_step", call_step)
+    monkeypatch.setattr("hasys.workflows.volumes.create.provision_replicas", AsyncMock())
+    servers.objects[Ref("Cluster", "", "shop")] = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=level)))
+    volume = module_volume_setup.PendingVolume(Mock(device="/dev/drbd0"), ["n1", "n2"], "/dev/sdb", "/srv", "")
+    planned = replace(plan(servers), volume=volume)
+    with pytest.raises(type(error)):
+        virtual_time.run(modules.execute_install(cast(Client, servers), planned, 60))
+    assert servers.units["n1"] == ({"enabled", "active"} if is_given_back else set())
+    assert remedies[-1].startswith("hasys unprotect db" if is_given_back else "hasys module install")
 
 
 def fail_after_apply(

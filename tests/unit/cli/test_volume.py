@@ -236,6 +236,19 @@ def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path
     assert (volume / "db" / "rows").read_text() == "old"
 
 
+def test_staged_copy_is_replaced_after_the_service_has_changed_its_files(tmp_path: Path) -> None:
+    volume, source = tmp_path / "volume", tmp_path / "folder"
+    volume.mkdir()
+    source.mkdir(mode=0o710)
+    (source / "log.1").touch()
+    assert data_import.stage_copy(volume, str(source))
+    (source / "log.1").rename(source / "log.2")
+    assert data_import.stage_copy(volume, str(source))
+    data_import.commit_copy(volume)
+    assert ([path.name for path in volume.iterdir()], volume.stat().st_mode) == (["log.2"], source.stat().st_mode)
+    assert not data_import.stage_copy(volume, str(source))
+
+
 def test_directory_that_is_a_mount_point_is_refused() -> None:
     with pytest.raises(Refused, match=pattern("volume_step.directory_is_mount", path="/proc", source="proc")):
         data_import.disk_usage("/proc")

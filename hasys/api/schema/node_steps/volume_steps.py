@@ -83,6 +83,16 @@ def fill(text: str, folder: str) -> bool:
     """Copy a directory onto the new volume. Return False if the volume already has files."""
 
 
+@step("node volume stage", timeout=LONGEST_TIMEOUT_SECONDS)
+def stage(text: str, folder: str) -> bool:
+    """Like :func:`fill`, but the next call replaces the copy unless :func:`commit` has run."""
+
+
+@step("node volume commit", timeout=LONGEST_TIMEOUT_SECONDS)
+def commit(text: str) -> None:
+    """Make the staged copy the content of the volume."""
+
+
 @step("node volume state", timeout=30)
 def state(resource: str, device: str) -> VolumeState:
     """Return the state of the volume."""
