@@ -30,7 +30,7 @@ class GroupSituation(StrEnum):
     LEAVING = "the node is drained, is shutting down, or is no longer a candidate"
     CUT_OFF = "the node reaches no host on the group's network, and another node is better connected"
     NO_GATEWAY = "the node cannot reach the gateway, but another node can"
-    NO_DISK = "the disk of the node's store is not writable, and another node can take the group"
+    NO_DISK = "the disk of the node's store or of a volume is not writable, and another node can take the group"
     IDLE = (
         "the node is not Ready or its store is unreachable, it has started nothing, and another node can take the group"
     )
@@ -156,6 +156,8 @@ def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
             return situation, concat(holder, ": ", fault.text)
     if node.seen.disk_failed and node_selection.eligible_nodes(group, view, without=[holder]):
         return GroupSituation.NO_DISK, concat(holder, ": ", node.seen.message or DISK_NOT_WRITABLE)
+    if (diskless := _describe_diskless_volumes(group)) and node_selection.eligible_nodes(group, view, without=[holder]):
+        return GroupSituation.NO_DISK, concat(holder, ": ", diskless)
     if view.now >= start_attempt_deadline(group, view) and node_selection.eligible_nodes(group, view, without=[holder]):
         return GroupSituation.IDLE, msg(
             "placement.start_not_begun",
@@ -175,6 +177,24 @@ def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
     if violation:  # A paused group stays, so a drain or a fault of its node matters more.
         return GroupSituation.MISPLACED, violation
     return GroupSituation.SERVING, ""
+
+
+def _describe_diskless_volumes(group: Group) -> str:
+    """Describe the volumes that run on their peer's disk alone, and can move there.
+
+    Until they do, the record names this node's replica as current, although it misses every write.
+    """
+    parts = [
+        concat(resource.name, ": ", resource.message)
+        for resource in group.resources
+        if resource.degraded
+        and resource.name in group.volumes
+        and resource.state is ResourceState.RUNNING
+        and group.is_resource_report_current(resource)
+        and (record := group.record.copies.get(resource.name))
+        and record.partner
+    ]
+    return join_texts("; ", parts) if parts and not group.disk_busy_reason else ""
 
 
 def start_attempt_deadline(group: Group, view: ClusterView) -> float:

@@ -13,7 +13,7 @@ from typing import Protocol
 import anyio
 
 from hasys.model.database_replica_record import Change, Lead, Pair
-from hasys.model.drbd_status import Volume
+from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.resources.driver import ResourceInstance
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
@@ -41,6 +41,8 @@ class InSyncRecorder:
         """
         self._instance, self._uid = instance, uid
         self._volume_record, self._store = volume_record, volume_record.record_store(instance.epoch)
+        self.relies_on_peer = False
+        """Whether the local disk has failed while the peer was in sync. No write succeeds without that peer then."""
 
     @property
     def in_sync_peer(self) -> str:
@@ -52,6 +54,8 @@ class InSyncRecorder:
 
         Raise :class:`Refused` if another replica is authoritative.
         """
+        has_complete_peer = self.relies_on_peer or any(peer.is_in_sync for peer in volume.replicas)
+        self.relies_on_peer = has_complete_peer and volume.disk in FAILED_DISK_STATES
         with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
             while not await self._try_update_replica_record(volume):  # noqa: ASYNC110  # There is no event to wait for.
                 await anyio.sleep(RETRY_SECONDS)
@@ -80,7 +84,7 @@ class InSyncRecorder:
             return
         if (record.system, record.primary, record.epoch) != (system, self._instance.node, self._instance.epoch):
             yield Lead(record.number, system, 0)
-        in_sync = any(peer.is_in_sync for peer in volume.replicas)
+        in_sync = self.relies_on_peer or any(peer.is_in_sync for peer in volume.replicas)
         in_sync_peer = others[0] if system and in_sync else ""
         if self._store.record.partner != in_sync_peer:
             yield Pair(in_sync_peer, 0)

@@ -49,6 +49,11 @@ class DrbdReplica:
         self.resource, self._device = spec.drbd_resource, spec.device
         self._timeout = duration_field_seconds(spec, "promote_timeout")
 
+    @property
+    def relies_on_peer(self) -> bool:
+        """Whether the last check has found that the local disk has failed, and that the peer has every write."""
+        return self._recorder is not None and self._recorder.relies_on_peer
+
     async def demote(self) -> None:
         """Make the volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""
         try:

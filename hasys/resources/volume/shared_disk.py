@@ -453,7 +453,8 @@ class SharedDiskDriver(Driver):
             else msg("shared_disk.running_with_risks", "running; {reason}", reason=findings)
         )
         message = join_texts("; ", filter(None, [replication, warning]))
-        self.set_state(State.RUNNING, message, move_blocker=findings if is_blocked else "")
+        is_degraded = self._replica is not None and self._replica.relies_on_peer
+        self.set_state(State.RUNNING, message, move_blocker=findings if is_blocked else "", degraded=is_degraded)
 
     def _report_failover_risks(self) -> None:
         """Report in advance anything that would make the next move fail."""

@@ -152,3 +152,20 @@ async def test_volume_with_three_replicas_restricts_no_node() -> None:
     )
     await make_replica(store, FakeDrbd(IN_SYNC)).promote(lambda reason: None)
     assert store.record.can_serve("n3")
+
+
+@pytest.mark.parametrize(("peer_at_failure", "may_take_over"), [(IN_SYNC, True), (DISCONNECTED, False)])
+async def test_diskless_primary_keeps_the_peer_that_has_every_write(
+    peer_at_failure: Volume, may_take_over: bool
+) -> None:
+    store, drbd = FakeRecordStore(), FakeDrbd(IN_SYNC)
+    replica = make_replica(store, drbd)
+    await replica.promote(lambda reason: None)
+    for peers in (peer_at_failure.peers, DISCONNECTED.peers):
+        drbd.volume = Volume("Primary", "Diskless", 4, peers)
+        await replica.record_and_check_sync_state()
+    assert ("n2" in failover_candidates(store)) is may_take_over
+    assert replica.relies_on_peer is may_take_over
+    drbd.volume = DISCONNECTED
+    await replica.record_and_check_sync_state()
+    assert (failover_candidates(store), replica.relies_on_peer) == (["n1"], False)
