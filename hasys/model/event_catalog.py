@@ -686,7 +686,8 @@ _REASONS = (
         "AsynchronousFailover", W, "{resource} on {node} took over from an asynchronous primary: {cause}",
         meaning="In asynchronous mode, a failover loses the commits that had not reached a standby.",
         advice="When the former primary returns, hasys quarantines its data if it has such commits; `hasys quarantine "
-        "list` on that node shows the entry.",
+        "list` on that node shows the entry. Among promotable resources, only Redis and MySQL get one, if there is "
+        "ample space.",
     ),
     EventReason(
         "DatabaseRestored", W, "{resource} on {node} was restored from a backup: {cause}",

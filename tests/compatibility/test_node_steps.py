@@ -27,7 +27,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests import ROOT
 
 RELEASE = "5144097a"
-LATER_STEPS: set[object] = {pg.repair_settings, volume_steps.stage, volume_steps.commit}
+LATER_STEPS: set[object] = {group_steps.skip_quarantine, pg.repair_settings, volume_steps.stage, volume_steps.commit}
 """The steps that this release does not have."""
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"

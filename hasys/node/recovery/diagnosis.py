@@ -145,6 +145,7 @@ class _Diagnosis:
             for group in self._selected_groups() if "" not in busy else ():
                 if group.name not in busy and not self._diagnose_volumes(group):
                     self._diagnose_group(group)
+            self._diagnose_held_instances()
         else:
             self._diagnose_without_majority()
 
@@ -212,6 +213,27 @@ class _Diagnosis:
                 self._plan.findings.append(_describe_serving(group.name, active) if active else _describe(group))
                 return True
         return False
+
+    def _diagnose_held_instances(self) -> None:
+        """This loss ends no outage, so it needs a request of its own. ``--to`` names data to keep."""
+        plan, request = self._plan, self._request
+        has_other_work = plan.steps or plan.waits or any(s.action is not Action.SKIP_QUARANTINE for s in request.tried)
+        serving = {group.name for group in self._selected_groups() if group.phase in SERVING_PHASES}
+        for (group, node), error in sorted(self._situation.held_instances.items()):
+            if group not in serving:
+                continue
+            plan.findings.append(finding := concat(node, ": ", error))
+            if group == request.group and not request.node and not has_other_work:
+                text = msg(
+                    "recover.skips_quarantine",
+                    "{group}: the writes that only {node} has WILL BE LOST. To keep them, answer no, and correct the "
+                    "error above; hasys then quarantines them by itself.",
+                    group=group,
+                    node=node,
+                )
+                risk = Risk(RiskKind.DATA_LOSS, group, node, text)
+                if not self._propose(Step(Action.SKIP_QUARANTINE, group, node, risks=(risk,))):
+                    plan.obstacles.append(finding)
 
     def _diagnose_group(self, group: api.GroupView) -> None:
         plan = self._plan

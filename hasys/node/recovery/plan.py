@@ -31,6 +31,7 @@ class Action(StrEnum):
     YIELD_SITE = "YieldSite"
     CONNECT_VOLUME = "ConnectVolume"
     RESOLVE_VOLUME = "ResolveVolume"
+    SKIP_QUARANTINE = "SkipQuarantine"
 
 
 class RiskKind(StrEnum):
@@ -162,6 +163,8 @@ class Situation:
     """The servers that can look for such evidence, if this machine cannot."""
     takeover: Takeover | None = None
     volumes: Sequence[DisconnectedVolume] = ()
+    held_instances: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    """By group and node, the error of each promotable instance whose files cannot be quarantined."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,6 +265,12 @@ def describe_step(step: Step) -> str:
             "recover.step_resolve_volume",
             "save the volume {volume} of {node} in an image, and replace it with the other server's data",
             volume=step.volume,
+            node=node,
+        ),
+        Action.SKIP_QUARANTINE: msg(
+            "recover.step_skip_quarantine",
+            "let {node} follow the primary of {group} without keeping a copy of its own data",
+            group=group,
             node=node,
         ),
     }[step.action]

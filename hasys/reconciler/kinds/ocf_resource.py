@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from anyio import to_thread
 
+from hasys.api.schema.node_steps import group_steps
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.ocf_promotable import PromotableInstanceManager
 from hasys.resources.ocf.kind_registration import GET_INSTANCE, STANDBY_PROBER
@@ -20,6 +21,7 @@ async def wire(agent: Components) -> None:
     )
     agent.replicas.managers.append(instances)
     agent.cache_listeners.append(instances.on_cache_changed)
+    agent.step_handlers.update([group_steps.skip_quarantine.handled_by(instances.give_up_diverged_data)])
     agent.services[GET_INSTANCE] = instances.get_or_create_instance
     agent.services[STANDBY_PROBER] = StandbyProber(agent.node, *locations, leftovers)
     agent.start(PendingStops(agent.node, *locations, agent.reporter.record_event), leftovers)

@@ -142,6 +142,11 @@ class PromotableInstanceManager(ReplicaManager):
     async def suspend(self, group: str) -> None:
         """Do nothing, because the instances that a fence leaves are unpromoted."""
 
+    async def give_up_diverged_data(self, group: str) -> None:
+        for ref, instance in self._instances.items():
+            if ref.group == group:
+                instance.give_up_diverged_data()
+
     def _reconcile(self, group: str, *, keeps_deleted: bool, is_candidate: bool) -> None:
         wanted = set()
         for resource in self._cache.resources(group).values() if is_candidate else ():

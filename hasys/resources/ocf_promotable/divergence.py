@@ -1,7 +1,8 @@
 """Quarantine the files of Redis or MariaDB before the instance follows a primary that may lack its writes.
 
 Redis replaces its data when it follows a primary, and MariaDB rolls back its last commits when it starts as a replica.
-An ordinary failover makes no copy. A recovery or an accepted loss does, because the gap can be of any length.
+After a recovery or an accepted loss, the gap can be of any length, so the instance waits for the copy. After an
+ordinary failover, redundancy and free space matter more, and the copy is optional.
 """
 
 from __future__ import annotations
@@ -19,11 +20,14 @@ from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.resources.driver import TemporaryError
 from hasys.resources.ocf_promotable import mysql, redis
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
-from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, OUTDATED, SharedState
+from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, OUTDATED, SharedState, was_lost_as_primary
+from hasys.util import quarantine
 from hasys.util.files import replace_file
-from hasys.util.quarantine import Origin
 
 log = logging.getLogger(__name__)
+
+FREE_SPACE_FACTOR = 4
+"""An optional copy must leave this many times the size of all copies free, because nothing deletes them."""
 
 
 class DivergedData:
@@ -33,10 +37,11 @@ class DivergedData:
         self._services, self._service, self._state, self._node = services, service, state, services.node
         self._note = services.data_directory / f"{service.resource.metadata.uid}.term"
         """The file with "promoted TERM" or "kept TERM". A recovery can discard the store's record of a promotion."""
-        self._waiver = anyio.Path(self._note.with_suffix(".discard"))
-        """The file with which an operator lets the instance follow without a copy, once."""
+        self._held_term = self._waived_term = 0
+        """The first safe term for which the copy has failed, and that for which an operator has given it up."""
         self._noted_term = 0
         self._is_redis = redis.is_redis(service.resource.spec.agent)
+        self._has_known_files = self._is_redis or mysql.is_mysql(service.resource.spec.agent)
 
     async def note_promotion(self) -> None:
         """Remember that the instance is promoted. The promotion does not wait for this, or depend on it."""
@@ -50,11 +55,9 @@ class DivergedData:
 
     async def is_at_risk(self) -> bool:
         """Return whether the instance must not follow a primary before :meth:`preserve` has run."""
-        if not (self._is_redis or mysql.is_mysql(self._service.resource.spec.agent)):
+        if not self._has_known_files:
             return False
-        note = ""
-        with suppress(FileNotFoundError):
-            note = await anyio.Path(self._note).read_text("ascii", "replace")
+        note = await self._read_note()
         own, primary = self._state.instance(self._node), self._state.record.primary
         if primary == self._node or (not primary and own.data != OUTDATED):
             return False
@@ -74,45 +77,73 @@ class DivergedData:
     async def flush(self) -> None:
         """Write data that is at risk to disk, before the instance stops. Raise ``TemporaryError`` on failure."""
         try:
-            if self._is_redis and await self.is_at_risk() and not await self._waiver.exists():
+            if self._is_redis and await self.is_at_risk() and self._waived_term != self._first_safe_term:
                 await redis.save(await self._service.load_parameters())
         except (HasysError, OSError) as error:
-            raise self._explain_hold(error) from None
+            raise self._hold(error) from None
 
     async def preserve(self) -> None:
         """Copy the files of the stopped instance if they are at risk. Raise ``TemporaryError`` on failure."""
         try:
             if await self.is_at_risk():
                 term = self._first_safe_term
-                if not await self._waiver.exists():
+                if self._waived_term != term:
                     await to_thread.run_sync(self._copy_files, await self._service.load_parameters())
                 await self._write_note(f"kept {term}")
-                await self._waiver.unlink(missing_ok=True)
         except (HasysError, OSError) as error:
-            raise self._explain_hold(error) from None
+            raise self._hold(error) from None
+        self._held_term = self._waived_term = 0
+        await self._preserve_after_failover()
+
+    async def _preserve_after_failover(self) -> None:
+        own, primary = self._state.instance(self._node), self._state.record.primary
+        if not self._has_known_files or primary in ("", self._node) or not was_lost_as_primary(own):
+            return
+        try:
+            if (await self._read_note()).removeprefix("promoted ") == str(own.term):
+                await to_thread.run_sync(self._copy_files, await self._service.load_parameters(), FREE_SPACE_FACTOR)
+                await self._write_note(f"kept {self._first_safe_term}")
+        except (HasysError, OSError) as error:
+            log.warning("%s: follows %s without a copy of its files: %s", self._service.ref, primary, error)
+
+    def give_up(self) -> bool:
+        """Let the instance follow without the copy that has failed, and return whether one has."""
+        self._waived_term = self._held_term
+        return bool(self._held_term)
 
     async def forget(self) -> None:
         with suppress(OSError):
             await anyio.Path(self._note).unlink()
 
-    def _copy_files(self, parameters: dict[str, str]) -> None:
+    def _copy_files(self, parameters: dict[str, str], free_space_factor: int = 0) -> None:
         files: dict[str, Path] = (redis.list_data_files if self._is_redis else mysql.list_data_files)(parameters)
         if files:
             ref, reason = self._service.ref, msg("promotable.diverged", "it may have writes that the new primary lacks")
-            origin = Origin(ref.kind, ref.group, ref.name, str(next(iter(files.values()))), reason)
-            self._services.quarantine.copy(origin, files, self._services.data_directory / "quarantine")
+            origin = quarantine.Origin(ref.kind, ref.group, ref.name, str(next(iter(files.values()))), reason)
+            parent = self._services.data_directory / "quarantine"
+            if free_space_factor:
+                size = sum(map(quarantine.disk_usage, files.values()))
+                headroom = free_space_factor * (size + quarantine.disk_usage(parent))
+                quarantine.check_space(parent, size + headroom, origin.path)
+            self._services.quarantine.copy(origin, files, parent)
+
+    async def _read_note(self) -> str:
+        try:
+            return await anyio.Path(self._note).read_text("ascii", "replace")
+        except FileNotFoundError:
+            return ""
 
     async def _write_note(self, text: str) -> None:
         await to_thread.run_sync(replace_file, self._note, text.encode())
 
-    def _explain_hold(self, error: Exception) -> TemporaryError:
+    def _hold(self, error: Exception) -> TemporaryError:
+        self._held_term = self._first_safe_term
         return TemporaryError(
             msg(
                 "promotable.held_for_quarantine",
                 "it may have writes that the new primary lacks, and does not follow it until they are quarantined: "
-                "{error}; to give them up instead, run 'touch {path}' on {node}",
+                "{error}; to give them up instead, run 'hasys recover {group}'",
                 error=error,
-                path=str(self._waiver),
-                node=self._node,
+                group=self._service.ref.group,
             )
         )

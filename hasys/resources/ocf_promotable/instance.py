@@ -243,6 +243,11 @@ class Instance:
             if not service.local.is_running and is_due and (self.has_primary or self._is_cold_start):
                 await self._start()
 
+    def give_up_diverged_data(self) -> None:
+        """Follow the primary now, if only a failed quarantine prevents that."""
+        if self.has_primary and self._diverged_data.give_up():
+            self.problem, self._start_at = "", -math.inf
+
     async def end_promoted_role(self) -> None:
         """Make sure that an instance which was not demoted gracefully is no longer promoted. Hold :attr:`control`."""
         await self.service.kill()

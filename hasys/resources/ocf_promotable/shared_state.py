@@ -27,6 +27,8 @@ OUTDATED, CURRENT, RESTARTED = (
 )
 GIVEN_UP_ATTRIBUTE = "hasys-given-up-term"
 """The permanent node attribute with the last term in which the node was the primary, and its writes were given up."""
+LOST_ATTRIBUTE = "hasys-lost-term"
+"""The same for the last term that ended without a demotion, while its replication may have been asynchronous."""
 
 Change = Callable[[pb.Promotion], None]
 Sender = Callable[[api_pb2.ChangePromotionRequest], Awaitable[api_pb2.ChangePromotionResponse]]
@@ -192,6 +194,11 @@ def mark_writes_given_up(node: str) -> Change:
             state.instances[node].forever_attributes[GIVEN_UP_ATTRIBUTE] = str(state.instances[node].term)
 
     return change
+
+
+def was_lost_as_primary(instance: pb.PromotableInstance) -> bool:
+    """Return whether the instance has failed with writes that it may not have sent, and has not been current since."""
+    return instance.forever_attributes.get(LOST_ATTRIBUTE) == str(instance.term)
 
 
 def clear_reboot_attributes(node: str) -> Change:

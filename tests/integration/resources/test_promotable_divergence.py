@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
-import anyio
 import pytest
 
 from hasys.api.schema.kinds import Ref
@@ -27,7 +26,9 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-def open_data(directory: Path, own_term: int, primary_term: int, *, is_given_up: bool = False) -> DivergedData:
+def open_data(
+    directory: Path, own_term: int, primary_term: int, *, is_given_up: bool = False, was_lost: bool = False
+) -> DivergedData:
     """Return the data of an outdated Redis on n1, as a new agent sees it."""
     (directory / "redis.conf").write_text(f"dir /nowhere\ninclude {directory}/*.local\n")
     (directory / "redis.local").write_text(f'dir "{directory}"\ndbfilename own.rdb\n')
@@ -38,6 +39,8 @@ def open_data(directory: Path, own_term: int, primary_term: int, *, is_given_up:
     state.instances["n1"].term, state.instances["n2"].term = own_term, primary_term
     if is_given_up:
         mark_writes_given_up("n1")(state)
+    if was_lost:
+        state.instances["n1"].forever_attributes["hasys-lost-term"] = str(own_term)
     service = AsyncMock(resource=resource, ref=Ref("OcfResource", "cache", "server"))
     service.load_parameters.return_value = {"config": str(directory / "redis.conf")}
     services = Mock(node="n1", data_directory=directory, quarantine=quarantine.Quarantine(directory / "index"))
@@ -51,7 +54,7 @@ def read_copies(directory: Path) -> list[str]:
 @pytest.mark.parametrize(
     ("promoted_term", "own_term", "primary_term", "is_given_up", "copies"),
     [
-        pytest.param(2, 2, 3, False, 0, id="ordinary failover"),
+        pytest.param(2, 2, 3, False, 0, id="switchover"),
         pytest.param(2, 2, 3, True, 1, id="accepted loss"),
         pytest.param(0, 2, RECOVERED, False, 1, id="recovery"),
         pytest.param(0, 2, 2, False, 0, id="the primary has served through a recovery"),
@@ -72,13 +75,25 @@ async def test_instance_without_space_is_held_until_an_operator_gives_up_its_dat
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: False)
-    data, waiver = open_data(tmp_path, 2, RECOVERED), anyio.Path(tmp_path / "1.discard")
-    with pytest.raises(TemporaryError, match=pattern("promotable.held_for_quarantine", path=str(waiver))):
+    data = open_data(tmp_path, 2, RECOVERED)
+    assert not data.give_up(), "the operator has not been told of this data yet"
+    with pytest.raises(TemporaryError, match=pattern("promotable.held_for_quarantine", group="cache")):
         await data.preserve()
     assert await data.is_at_risk()
-    await waiver.touch()
+    assert data.give_up()
     await data.preserve()
-    assert (await data.is_at_risk(), await waiver.exists(), read_copies(tmp_path)) == (False, False, [])
+    assert (await data.is_at_risk(), data.give_up(), read_copies(tmp_path)) == (False, False, [])
+
+
+@pytest.mark.parametrize(("free_bytes", "copies"), [(1 << 30, 1), (8192, 0)])
+async def test_lost_primary_is_copied_once_if_there_is_ample_space_and_is_never_held(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_bytes: int, copies: int
+) -> None:
+    monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: needed <= free_bytes)
+    await open_data(tmp_path, 2, 0).note_promotion()
+    for _ in range(2):
+        await open_data(tmp_path, 2, 3, was_lost=True).preserve()
+    assert read_copies(tmp_path) == ["writes"] * copies
 
 
 def test_binary_logs_outside_the_data_directory_are_included(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,8 +11,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hasys.api.schema.node_steps import group_steps
+from hasys.api.schema.node_steps.base import parse_command
 from hasys.api.schema.prose_fields import set_prose
-from hasys.cli.commands.recover import observation
+from hasys.cli.commands.recover import command, observation
 from hasys.cli.commands.recover.command import command_lines
 from hasys.config import Member
 from hasys.guard.clone_detection import AddressClaim
@@ -67,6 +69,10 @@ def cluster(
         forecasts[Step(Action(action), "web", node)] = Forecast(node, "behind" * ("!" in entry), "!!" in entry)
     stored = pb.Group(status={"assignment": {"node": "" if view.get("stopped") else "n1"}})
     return Situation(status, groups={"web": stored}, forecasts=forecasts, host="here")
+
+
+def held(phase: str = "Running", accepted: str = "") -> Situation:
+    return replace(cluster(phase, accepted), held_instances={("web", "n2"): "no space"})
 
 
 def alone(action: Action = Action.CONTINUE_ALONE, loss: Any = None, view: Any = None, **changes: Any) -> Situation:
@@ -194,6 +200,12 @@ CASES = {
         connected("n1", Step(Action.RESOLVE_VOLUME, "web", "n2", volume="v")),
         "stuck",
     ),
+    "no room for the quarantine": (held(), WEB, "SkipQuarantine n2 DataLoss"),
+    "no room, group not named": (held(), ALL, "nothing"),
+    "no room, data to keep": (held(), Request("web", "n2"), "nothing"),
+    "no room, group down": (held("Failed", "Retry:n1"), WEB, "Retry n1"),
+    "no room, after a recovery": (held(), Request("web", tried=[Step(Action.RETRY, "web", "n1")]), "nothing"),
+    "still held": (held(), Request("web", tried=[Step(Action.SKIP_QUARANTINE, "web", "n2")]), "stuck"),
     "interrupted": (cluster("Stopped", "Start:n1", stopped=True, record={}), WEB, "FinishCommand Remedy"),
     "command still runs": (cluster("Stopped", "Start:n1", record={"interrupted": False}), WEB, "wait"),
     "interrupted, but serving": (cluster("Running", record={}), ALL, "nothing"),
@@ -230,6 +242,22 @@ def test_safest_step_is_chosen(name: str) -> None:
     assert summarize(diagnosis.diagnose(situation, request)) == expected
 
 
+def test_held_instance_is_found_and_its_node_is_asked_to_skip_the_quarantine(monkeypatch: pytest.MonkeyPatch) -> None:
+    status, error = cluster("Running").status, reason(observation.HELD_CODE, group="web")
+    assert status is not None
+    obj = pb.Object(ocf_resource={"metadata": {"group": "web", "name": "server"}})
+    set_prose(obj.ocf_resource.status.copies["n2"], message=error)
+    set_prose(obj.ocf_resource.status.copies["n1"], message="another error")
+    set_prose(status.groups[0].resources.add(kind="OcfResource"), message=error)
+    client, call_step = Mock(list=AsyncMock(return_value=Mock(objects=[obj]))), AsyncMock()
+    assert asyncio.run(observation._find_held_instances(client, status)) == {("web", "n2"): error}
+    monkeypatch.setattr(command, "call_step", call_step)
+    monkeypatch.setattr(command, "run_with_client", lambda work: asyncio.run(work(client)))
+    command._execute(None, 1, Step(Action.SKIP_QUARANTINE, "web", "n2"))
+    _, node, call, _ = call_step.call_args.args
+    assert (node, parse_command(call.command)) == ("n2", group_steps.skip_quarantine("web"))
+
+
 def test_messages_on_which_decisions_depend_have_their_arguments() -> None:
     expected = {
         **{code: {"node": "x"} for code in (*diagnosis.FENCE_WAIT_CODES, diagnosis.NEWEST_REPLICA_CODE)},
@@ -239,6 +267,7 @@ def test_messages_on_which_decisions_depend_have_their_arguments() -> None:
         },
         **{code: {} for code in (*observation.OTHERS_ALIVE_CODES, diagnosis.MODE_WAIT_CODE)},
         diagnosis.SITE_WAIT_CODE: {"names": "x"},
+        observation.HELD_CODE: {},
         observation.LOSS_CODE: {"reason": "x"},
     }
     assert all(pattern(code, **arguments) for code, arguments in expected.items())

@@ -19,6 +19,7 @@ _REBUILD = InAgent(
     msg("replica_rebuild.finished", "rebuilt"),
     lambda _: msg("replica_rebuild.continues", "the rebuild has not finished yet; 'hasys status' shows its progress"),
 )
+_SKIP = InAgent(msg("promotable.quarantine_skipped", "skipped the quarantine"), None, kind="ocf_resource")
 _DRILL = InAgent(msg("agent.drill_passed", "passed"), None)
 
 
@@ -52,6 +53,11 @@ def compare_directories(group: str) -> str:
 @step("replica rebuild", _REPLICAS, in_agent=_REBUILD, is_internal=False)
 def rebuild(request: RebuildRequest) -> None:
     """Rebuild the node's replicas. The command names no node, so the CLI rejects it if an old agent runs it."""
+
+
+@step("replica skip-quarantine *", WORDS, in_agent=_SKIP, is_internal=False)
+def skip_quarantine(group: str) -> None:
+    """Let the group's promotable instances follow their primary although their files could not be quarantined."""
 
 
 @step("drill", _GROUPS, in_agent=_DRILL, is_internal=False)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.node_steps import volume_steps
+from hasys.api.schema.node_steps import group_steps, volume_steps
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, require_context_path
 from hasys.cli.commands.recover import observation
@@ -251,6 +251,9 @@ def _execute(config: NodeConfig | None, timeout: float, step: Step) -> None:
         return
     if step.action is Action.CONNECT_VOLUME:
         run_with_client(partial(_connect_volume, step))
+        return
+    if step.action is Action.SKIP_QUARANTINE:
+        run_with_client(lambda cluster: call_step(cluster, step.node, group_steps.skip_quarantine(step.group), _REASON))
         return
     options = {"--yes": "", "--reason": _REASON, **({"--config": str(config.path)} if config else {})}
     if step.action is not Action.FINISH_COMMAND:  # A restore has its own, much longer timeout.

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from hasys.api.client import Client
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.kinds import ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli import cluster_connection
 from hasys.cli.output.site_takeover_forecast import forecast_takeover
@@ -58,6 +58,7 @@ from hasys.workflows.sites.recovery import fetch_member_status
 from hasys.workflows.volumes.lookup import list_volumes, query_states
 
 LOSS_CODE, ASYNCHRONOUS_CODE = "placement.needs_accept_loss", "placement.prediction_asynchronous"
+HELD_CODE = "promotable.held_for_quarantine"
 _LEADER_LOSS_SECONDS, _VOLUME_QUERY_SECONDS = 30.0, 15.0
 OTHERS_ALIVE_CODES = ("peer_replacement.peer_answers", "survivor.has_quorum")
 
@@ -153,6 +154,7 @@ async def _query_leader(situation: Situation, cluster: Client, status: api.Statu
         forecasts=await fetch_forecasts(cluster, status),
         unconfirmed=sorted(lost - {node.metadata.name for node in nodes if node.status.fence_confirmed}),
         volumes=await find_disconnected_volumes(cluster, status),
+        held_instances=await _find_held_instances(cluster, status),
     )
 
 
@@ -183,6 +185,21 @@ async def find_disconnected_volumes(cluster: Client, status: api.StatusResponse)
             if any(peer["state"] == STAND_ALONE for state in states.values() for peer in state["peers"]):
                 found.append(DisconnectedVolume(volume.group, volume.name, list(states)))
     return found
+
+
+async def _find_held_instances(cluster: Client, status: api.StatusResponse) -> dict[tuple[str, str], str]:
+    def is_held(report: api.ResourceView | pb.CopyStatus) -> bool:
+        return any(message.code == HELD_CODE for message in iter_coded_messages(get_prose(report, "message")))
+
+    alive = {node.name for node in status.nodes if node.state != "Lost"}
+    return {
+        (ref_of(obj).group, node): get_prose(report, "message")
+        for kind in {view.kind for group in status.groups for view in group.resources if is_held(view)}
+        for obj in (await cluster.list(kind)).objects
+        if (resource := unwrap_resource(obj)) is not None
+        for node, report in resource.status.copies.items()
+        if node in alive and is_held(report)
+    }
 
 
 async def _find_groups_with_blocked_writes(config: NodeConfig) -> Sequence[str]:
