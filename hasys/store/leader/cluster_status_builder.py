@@ -37,7 +37,7 @@ from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, rol
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant, explain_standby_not_ready
 from hasys.placement.maintenance import explain_maintenance
-from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
+from hasys.placement.node_conditions import DISK_NOT_WRITABLE, NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
 from hasys.store import cluster_policy, last_node
 from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
@@ -256,6 +256,8 @@ class StatusBuilder:
             return NodeState.NOT_READY.value, (
                 msg("node_status.no_leader", "there is no leader") + site_recovery_hint(self._engine, self._config)
             )
+        if self._leases.has_failed_disk(name):
+            return NodeState.NOT_READY.value, DISK_NOT_WRITABLE
         if name in status.connected:
             return NodeState.NOT_READY.value, msg("node_status.no_leader", "there is no leader")
         if self._leases.is_guard_heard(name):

@@ -58,6 +58,7 @@ class _GuardPeer:
     relay: Route | None = None
     """The route to the store that relayed the last keep-alive, or None if it arrived directly."""
     heard_at: float = -math.inf
+    disk_failed: bool = False
 
 
 class LeaseServer:
@@ -128,6 +129,10 @@ class LeaseServer:
     def is_guard_heard(self, node: str) -> bool:
         """Return whether the node's guard sends keep-alives here. Without a leader, it sends them to every store."""
         return node in self._peers and self._now() - self._peers[node].heard_at < 2 * self.grantor.ttl_max
+
+    def has_failed_disk(self, node: str) -> bool:
+        """Return whether the node's guard reports here that its disk is not writable. This needs no leader."""
+        return self.is_guard_heard(node) and self._peers[node].disk_failed
 
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
         """Return what is known about each node's guard. The result is meaningful only while this store leads."""
@@ -234,6 +239,7 @@ class LeaseServer:
         self._by_datagram.pop(peer.previous_datagram, None)
         peer.previous_datagram, peer.last_datagram = peer.last_datagram, datagram
         self._by_datagram[datagram], peer.heard_at = peer, self._now()
+        peer.disk_failed = message.health.disk_failed
         self._suspected -= {message.node}
         if address in peer.member.addresses:
             peer.routes[route[0].fileno()] = route

@@ -43,6 +43,10 @@ class FakeLeases:
         self.granted: list[tuple[str, str, int, float]] = []
         self.grantor = self
         self.heard_without_leader: set[str] = set()
+        self.failed_disks: set[str] = set()
+
+    def has_failed_disk(self, node: str) -> bool:
+        return node in self.failed_disks
 
     def is_guard_heard(self, node: str) -> bool:
         return node in self.heard_without_leader

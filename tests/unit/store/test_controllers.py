@@ -256,6 +256,8 @@ async def test_status_without_leader_shows_only_local_knowledge() -> None:
         assert {n.name: n.state for n in status.nodes} == {"n1": "NotReady", "n2": "Lost", "w": "Lost"}
         env.leases.heard_without_leader = {"n2"}
         assert [n.state for n in source().nodes if n.name == "n2"] == ["NotReady"], "only its store has failed"
+        env.leases.failed_disks = {"n2"}
+        assert [n.message for n in source().nodes if n.name == "n2"] == [english("node_condition.disk_failed")]
         web = status.groups[0]
         assert (web.active, web.phase, dict(web.nodes)) == ("", "Blocked", {})
         assert web.reason == english("group_status.no_quorum", node="n1") + "; " + english(
