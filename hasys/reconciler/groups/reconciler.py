@@ -315,6 +315,10 @@ class GroupReconciler:
             and max(0, context.guard.released_epoch(self.name)) < plan.epoch
             and 0 < desired.assignment_epoch < plan.epoch
         ):
+            is_own_plan = self._sent_plan is not None and self._sent_plan[1].epoch == plan.epoch
+            if is_own_plan and override is None and not self._was_permitted:
+                # The cache has gone back, so this node has yielded to a survivor that may never reach that epoch.
+                return await self._tear_down_unassigned()
             return None  # The cached assignment is older than the local plan, so wait for a newer one.
         self._has_reconciled = True
         is_unreleased = desired.epoch > context.guard.released_epoch(self.name)

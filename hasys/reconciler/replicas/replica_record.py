@@ -10,6 +10,7 @@ from hasys.conversion.records import replica_record_of
 from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.model.major_version_change import VersionChangeRequest
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
@@ -25,12 +26,17 @@ class ReplicaRecordClient:
         self._node, self._cache, self._store = node, cache, store
         self._latest = ReplicaRecord()
         """The latest record that this node has seen. A response from the store can be newer than the cache."""
+        self._version_range = 0
 
     @property
     def record(self) -> ReplicaRecord:
         """The latest record that this node knows."""
         group = self._cache.groups.get(self.ref.group)
         stored = ReplicaRecord() if group is None else self._extract_record(group)
+        if group is not None and group.metadata.resource_version // RECOVERY_JUMP != self._version_range:
+            self._version_range = group.metadata.resource_version // RECOVERY_JUMP
+            if stored.primary != self._latest.primary:  # The generations of two survivors cannot be compared.
+                self._latest = stored
         self._latest = max(stored, self._latest, key=lambda record: record.generation)
         return self._latest
 

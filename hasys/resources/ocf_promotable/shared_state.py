@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import anyio
 
 from hasys.api.schema.promotion import MAX_NOTIFICATIONS, SCORE_ATTRIBUTE, record_of, score_of
+from hasys.api.schema.resource_versions import is_in_lower_range
 from hasys.model.errors import Unavailable, Unknown
 from hasys.model.promotion_record import PromotionRecord
 from hasys.v1 import api_pb2
@@ -76,7 +77,7 @@ class SharedState:
 
     def observe(self, value: pb.Promotion, version: int) -> None:
         """Take a state from the store, unless a newer one is known. A response can overtake the watch."""
-        if version > self._version:
+        if version > self._version or is_in_lower_range(version, self._version):
             self._version, self.value, self.record = version, value, record_of(value)
             self.wake()
 
