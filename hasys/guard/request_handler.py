@@ -21,6 +21,18 @@ from hasys.model import cgroup_path_validation
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import to_hex
+from hasys.model.network_faults import FaultLevel, InterfaceFault
+
+
+def _weaken_fault(fault: InterfaceFault, *, is_frozen: bool) -> InterfaceFault:
+    """Return what to report of a network fault until the next agent has checked it.
+
+    The fault may end meanwhile, and the leader would then move groups off a healthy node. A missing link stays, because
+    it explains why the other nodes get no answers, unless a freeze is waiting for that link to return.
+    """
+    is_peer_silent = fault.fault is FaultLevel.SILENT and not fault.gateway  # This must not prevent a takeover.
+    keeps_level = is_peer_silent or (fault.fault is FaultLevel.LINK and not is_frozen)
+    return replace(fault, fault=fault.fault if keeps_level else FaultLevel.UNSTEADY, unheard=())
 
 
 class AgentChannel:
@@ -60,7 +72,11 @@ class RequestHandler:
         """Handle a closed connection. If it was the agent's, the agent's grace period begins."""
         if connection is self._channel.agent:
             self._channel.agent = None
-            self._guard.agent_connected = False
+            guard = self._guard
+            guard.agent_connected = False
+            if guard.networks:
+                is_frozen = bool(guard.deps.holder.frozen)
+                guard.networks = tuple(_weaken_fault(fault, is_frozen=is_frozen) for fault in guard.networks)
 
     def on_request(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
         """Authorize and execute a request. Return the fields of the reply, or None if it needs no reply."""

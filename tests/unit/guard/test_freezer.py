@@ -5,18 +5,21 @@ from __future__ import annotations
 import errno
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.guard.address_filter import LeaseExpired
 from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, MountEntry
 from hasys.guard.protocol import Plan
+from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
 from hasys.guard.undelivered_reports import FenceReport
 from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS, FreezeScope
 from hasys.lease.holder_actions import Extend
 from hasys.model import cluster_level
 from hasys.model.errors import Refused
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.support.guard.fakes import TIMING, GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "ip")
@@ -54,6 +57,29 @@ def frozen() -> GuardHarness:
     pass_time(harness)
     assert state_of(harness) == "frozen"
     return harness
+
+
+@pytest.mark.parametrize(
+    ("level", "gateway", "is_frozen", "reported"),
+    [
+        (FaultLevel.SILENT, False, False, FaultLevel.SILENT),
+        (FaultLevel.SILENT, True, False, FaultLevel.UNSTEADY),
+        (FaultLevel.GATEWAY, False, False, FaultLevel.UNSTEADY),
+        (FaultLevel.LINK, False, True, FaultLevel.UNSTEADY),
+        (FaultLevel.LINK, False, False, FaultLevel.LINK),
+    ],
+)
+def test_network_fault_that_no_agent_watches_is_no_reason_for_a_failover(
+    level: FaultLevel, gateway: bool, is_frozen: bool, reported: FaultLevel
+) -> None:
+    harness, channel = serving(), AgentChannel()
+    unheard = ("n2",) if level is FaultLevel.SILENT else ()
+    harness.guard.set_network_faults((InterfaceFault("eth0", level, "lost", unheard, gateway),))
+    pass_time(harness, 2 if is_frozen else 0)
+    channel.agent = Mock()
+    RequestHandler(harness.guard, channel, "demo-n1", None, []).on_closed(channel.agent)
+    pass_time(harness, 1)
+    assert harness.sockets.sent[-1].health.networks == (InterfaceFault("eth0", reported, "lost", (), gateway),)
 
 
 def test_frozen_group_delays_no_other_node_and_keeps_its_epoch(frozen: GuardHarness) -> None:
