@@ -140,7 +140,7 @@ class Store:
 
     def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the long-running tasks, by the name used in logs and errors."""
-        disk = WitnessDisk(self.config, self.machine, has_reserve=self._shared_ports is None)
+        disk = WitnessDisk(self.config, self.machine, is_shared=self._shared_ports is not None)
         can_take_over = self.config.etcd is None and self._shared_ports is None
         return {
             "consensus": self.engine.run,

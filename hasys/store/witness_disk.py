@@ -22,14 +22,17 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
+SHARED_RESERVE_BYTES = 12 << 20
+"""The reserve of each cluster on a shared witness. Its log may use twice the size of the largest shared state."""
 _LOW, _RESOLVED = "DiskSpaceLow", "ProblemResolved"
 
 
 class WitnessDisk:
     """Watches the disk of the data directory. It contacts the leader only during a shortage, and at its end."""
 
-    def __init__(self, config: NodeConfig, machine: ClusterStateMachine, *, has_reserve: bool) -> None:
-        self._config, self._machine, self._has_reserve = config, machine, has_reserve
+    def __init__(self, config: NodeConfig, machine: ClusterStateMachine, *, is_shared: bool) -> None:
+        self._config, self._machine = config, machine
+        self._reserve_bytes = SHARED_RESERVE_BYTES if is_shared else disk_reserve.DATA_RESERVE_BYTES
         self._is_low: bool | None = None
 
     async def run(self) -> None:
@@ -43,8 +46,7 @@ class WitnessDisk:
 
     def _replenish_and_measure(self) -> mpb.DiskSpace:
         path = self._config.data_dir
-        if self._has_reserve:
-            disk_reserve.replenish(path, disk_reserve.DATA_RESERVE_BYTES)
+        disk_reserve.replenish(path, self._reserve_bytes)
         usage = shutil.disk_usage(path)
         space = mpb.DiskSpace(path=str(path), free_bytes=usage.free, total_bytes=usage.total)
         if sys.platform != "win32":

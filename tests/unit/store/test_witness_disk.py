@@ -24,7 +24,7 @@ class Cluster:
         self.restart_witness()
 
     def restart_witness(self):
-        self.disk = witness_disk.WitnessDisk(SimpleNamespace(name="w"), self, has_reserve=False)
+        self.disk = witness_disk.WitnessDisk(SimpleNamespace(name="w"), self, is_shared=False)
 
     def list(self, kind):
         return [pb.Object(event=event) for event in self.events]
@@ -64,3 +64,9 @@ async def test_warning_waits_for_a_leader_that_understands_it(cluster):
         await cluster.reasons_after(5)
     cluster.has_leader = True
     assert await cluster.reasons_after(5) == ["DiskSpaceLow"]
+
+
+@pytest.mark.parametrize(("is_shared", "mebibytes"), [(False, 32), (True, 12)])
+def test_every_witness_reserves_disk_space(tmp_path, is_shared, mebibytes):
+    witness_disk.WitnessDisk(SimpleNamespace(data_dir=tmp_path), None, is_shared=is_shared)._replenish_and_measure()
+    assert (tmp_path / "disk-reserve/blocks").stat().st_size == mebibytes << 20
