@@ -9,11 +9,14 @@ import shutil
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from hasys.api.client import Client, join_manager, keep_servers, load_context
+from hasys.api.client import Client, Context, join_manager, keep_servers, load_context
 from hasys.api.client.caller_certificate_identity import MANAGER, parse_subject
 from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import RESOURCE_KINDS
@@ -359,11 +362,11 @@ class ClusterRegistry:
         If the cluster is already followed, the new credentials replace the old ones. The cluster keeps
         its ID, so its history and the links to it remain valid.
         """
-        # The task that follows a cluster reports an unreadable CA file.
-        ca = load_context(directory).ca
-        matches = (cluster for cluster in self._clusters.values() if is_same_cluster(ca, cluster.client.context.ca))
-        existing = next(matches, None)
-        if existing is None:
+        context = load_context(directory)
+        for existing in list(self._clusters.values()):
+            if await _is_same_cluster(context, existing.client.context) and existing.id in self._tasks:
+                break
+        else:
             return self.follow_cluster(directory)
         await self._stop_task(existing.id)
         await asyncio.to_thread(_replace_directory, self._directory / existing.id, directory)
@@ -378,6 +381,29 @@ class ClusterRegistry:
         )
         assert _CLUSTER_ID.fullmatch(directory.name)
         return directory
+
+
+async def _is_same_cluster(new: Context, known: Context) -> bool:
+    """Return whether new credentials are for a known cluster. Any CA can claim a cluster's ID, so that is no proof."""
+    if not is_same_cluster(new.ca, known.ca):
+        return False
+    with suppress(HasysError, OSError, ValueError):  # The task that follows a cluster reports an unreadable file.
+        if not _is_from_known_ca(new, known):  # After a CA replacement, a known server accepts the credentials.
+            async with Client(replace(new, servers=known.servers, follow_leader=False)) as client:
+                await client.list("Cluster", stale=True, timeout=OBJECTS_TIMEOUT_SECONDS)
+        return True
+    return False
+
+
+def _is_from_known_ca(new: Context, known: Context) -> bool:
+    files = new.certificate, new.ca, known.ca
+    (own, *_), cas, known_cas = (x509.load_pem_x509_certificates(file.read_bytes()) for file in files)
+    keys = [ca.public_key() for ca in known_cas]
+    for ca in cas if all(ca.public_key() in keys for ca in cas) else ():
+        with suppress(InvalidSignature, TypeError, ValueError):
+            own.verify_directly_issued_by(ca)
+            return own.public_key() == load_pem_private_key(new.key.read_bytes(), None).public_key()
+    return False
 
 
 def _read_manager_name(certificate_file: Path) -> str:

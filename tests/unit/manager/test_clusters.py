@@ -18,9 +18,12 @@ from hasys.node.certificates.pki import CertificateAuthority, common_name, read_
 from hasys.node.creation.cluster_directory import write_client_dir
 
 
-def test_cluster_keeps_its_id_when_manager_enrolls_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("other_id", ["1", "2"], ids=["claims the same cluster ID", "other cluster ID"])
+def test_cluster_keeps_its_id_when_manager_enrolls_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, other_id: str
+) -> None:
     """This happens after a restore from backup. The cluster's history and the links to its page depend on the ID."""
-    shop, another = CertificateAuthority.create("shop", "1"), CertificateAuthority.create("shop", "2")
+    shop, another = CertificateAuthority.create("shop", "1"), CertificateAuthority.create("shop", other_id)
     enrollments = iter([(shop, "first"), (shop, "second"), (another, "third")])
 
     async def join(token: str, directory_for: Callable[[str], Path]) -> Path:
