@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from hasys.model import key_generation
+from hasys.model.certificate_names import ca_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
@@ -90,6 +91,16 @@ def read_subjects(certificates: Path) -> frozenset[bytes]:
     return _read(certificates, _parse_subjects)
 
 
+def read_issuer_id(certificate: Path) -> str:
+    """Return the ID of the CA that has issued a PEM certificate. Raise ``ConfigRefused``."""
+    return ca_id(_read(certificate, lambda pem: _find_attribute(parse_issuer(pem), _SERIAL_NUMBER)))
+
+
+def read_ca_ids(certificates: Path) -> frozenset[str]:
+    """Return the IDs of the CAs in a PEM file. Raise ``ConfigRefused``."""
+    return frozenset(ca_id(_find_attribute(subject, _SERIAL_NUMBER)) for subject in read_subjects(certificates))
+
+
 @lru_cache(maxsize=64)
 def parse_issuer(pem: bytes) -> bytes:
     """Return the issuer of a valid certificate, in the encoding of :func:`read_subjects`."""
@@ -133,7 +144,10 @@ def _parse_validity(pem: bytes) -> Validity:
 
 @lru_cache(maxsize=4)
 def _parse_attribute(pem: bytes, identifier: bytes) -> str:
-    _, subject = _issuer_and_subject(pem.decode("ascii"))
+    return _find_attribute(_issuer_and_subject(pem.decode("ascii"))[1], identifier)
+
+
+def _find_attribute(subject: bytes, identifier: bytes) -> str:
     attributes = (_children(_children(part)[0][1]) for _, part in _children(subject))
     return next((value.decode() for (_, kind), (_, value) in attributes if kind == identifier), "")
 

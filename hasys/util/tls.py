@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from hasys.model import key_generation
+from hasys.model.certificate_names import ca_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.util.certificate_validity import is_clock_behind
@@ -68,6 +69,11 @@ def peer_key_generation(certificate: Mapping[str, Any] | None) -> int:
     return key_generation.parse(_subject(certificate).get(key_generation.SUBJECT_ATTRIBUTE, ""))
 
 
-def _subject(certificate: Mapping[str, Any] | None) -> dict[str, str]:
-    parts: Iterable[Any] = (certificate or {}).get("subject", ())
+def peer_ca_id(certificate: Mapping[str, Any] | None) -> str:
+    """Return the ID of the CA that has issued a certificate from ``getpeercert``."""
+    return ca_id(_subject(certificate, "issuer").get("serialNumber", ""))
+
+
+def _subject(certificate: Mapping[str, Any] | None, field: str = "subject") -> dict[str, str]:
+    parts: Iterable[Any] = (certificate or {}).get(field, ())
     return {key: value for part in parts for key, value in part}

@@ -596,18 +596,24 @@ class GetCaResponse(_message.Message):
 
     PRESENT_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
+    RETIRED_FIELD_NUMBER: _builtins.int
     present: _builtins.bool
     key: _builtins.bytes
     """With `include_key`: the private key in PEM format."""
+    @_builtins.property
+    def retired(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """With `include_key`: the certificate and key of each former CA, in PEM format."""
+
     def __init__(
         self,
         *,
         present: _builtins.bool = ...,
         key: _builtins.bytes = ...,
+        retired: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "present", b"present"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "present", b"present", "retired", b"retired"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -88,8 +88,11 @@ class Refusal(_message.Message):
 
     NO_MEMBER_FIELD_NUMBER: _builtins.int
     SURVIVOR_FIELD_NUMBER: _builtins.int
+    RETIRED_CA_FIELD_NUMBER: _builtins.int
     no_member: _builtins.bool
     """The dialer is not among the members in the acceptor's log. No other frame uses this field number."""
+    retired_ca: _builtins.bool
+    """The dialer has a member's name, but its certificate is from a CA that has been replaced."""
     @_builtins.property
     def survivor(self) -> Global___Hello:
         """The acceptor's own greeting, if its cluster generation has left the dialer behind."""
@@ -99,10 +102,11 @@ class Refusal(_message.Message):
         *,
         no_member: _builtins.bool = ...,
         survivor: Global___Hello | None = ...,
+        retired_ca: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["survivor", b"survivor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_member", b"no_member", "survivor", b"survivor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_member", b"no_member", "retired_ca", b"retired_ca", "survivor", b"survivor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

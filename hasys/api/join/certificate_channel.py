@@ -76,6 +76,7 @@ class Offer:
     """By kind, which is ``node`` or ``client``."""
     ca_proof: str = ""
     """If the member has a CA key, its signature of the node's next key."""
+    unix_time: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,7 @@ class Grant:
     ca: str
     certificates: Mapping[str, str] = field(default_factory=dict)
     ca_key: str = field(default="", repr=False)
+    retired_identities: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -74,6 +74,7 @@ class TrustedIssuers:
         self._version: object = None
         self._subjects: frozenset[bytes] = frozenset()
         self._retired: frozenset[bytes] = frozenset()
+        self._announced: frozenset[bytes] = frozenset()
         self._reload()
 
     def check(self, pem: bytes) -> None:
@@ -87,6 +88,12 @@ class TrustedIssuers:
                     "a server that has the CA key",
                 )
             )
+
+    def has_new_retirement(self) -> bool:
+        """Return whether a CA has been retired since the last call."""
+        self._reload()
+        announced, self._announced = self._announced, self._retired
+        return not self._retired <= announced
 
     def _reload(self) -> None:
         if (version := signature(self._file)) != self._version:

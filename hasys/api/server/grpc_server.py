@@ -205,25 +205,27 @@ class ApiServer:
         background = (self._health.run(), self._tasks.prune_periodically(), self._commands.run())
         tasks = [asyncio.create_task(coroutine) for coroutine in background]
         try:
-            if self._private_target:
-                servers[self._private_target] = await self._listen(self._private_target)
-                self.listening.set()
-                await asyncio.Event().wait()
             while True:
-                for address in self._config.me.addresses:
-                    if address not in servers and is_local_address(address, self._config.me.api_port):
-                        servers[address] = await self._listen(address)
-                if servers:
-                    self.listening.set()
-                if len(servers) == len(self._config.me.addresses):
-                    await asyncio.Event().wait()
+                await self._listen_on_new_addresses(servers)
                 await asyncio.sleep(BIND_RETRY_SECONDS)
+                if self._issuers.has_new_retirement():  # gRPC can end open connections only by stopping a server.
+                    self._end_watches(msg("api.shutting_down", "the server is shutting down"))
+                    await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
+                    servers.clear()
         finally:
             for task in tasks:
                 task.cancel()
             self._end_watches(msg("api.shutting_down", "the server is shutting down"))
             await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
             await self._forwarder.close()
+
+    async def _listen_on_new_addresses(self, servers: dict[str, grpc.aio.Server]) -> None:
+        me = self._config.me
+        for address in (self._private_target,) if self._private_target else me.addresses:
+            if address not in servers and (self._private_target or is_local_address(address, me.api_port)):
+                servers[address] = await self._listen(address)
+        if servers:
+            self.listening.set()
 
     async def _listen(self, address: str) -> grpc.aio.Server:
         # Each server needs its own credentials: gRPC fetches the first certificate once and tells only one server of a

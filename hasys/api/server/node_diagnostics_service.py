@@ -231,8 +231,12 @@ class NodesService:
                     node=self._config.name,
                 )
             )
-        key = await asyncio.to_thread(read_or_empty, self._config.path.parent.parent / "ca" / "ca.key")
-        return api.GetCaResponse(present=bool(key), key=key if request.include_key else b"")
+        ca_dir = self._config.path.parent.parent / "ca"
+        key = await asyncio.to_thread(read_or_empty, ca_dir / "ca.key")
+        if not request.include_key:
+            return api.GetCaResponse(present=bool(key))
+        retired = await asyncio.to_thread(lambda: [*filter(None, map(read_or_empty, ca_dir.glob("retired-*.pem")))])
+        return api.GetCaResponse(present=bool(key), key=key, retired=retired)
 
     async def renew_certificate(
         self, request: api.RenewCertificateRequest, call: CallContext

@@ -159,8 +159,7 @@ def _replace_ca(ca_dir: Path, *, force: bool, yes: bool) -> None:
     if not yes and issuer.directory.successor() is None:
         warning = msg(
             "cli_cert.replace_ca_warning",
-            "Certificates from 'hasys cert issue' and copies of a server's client directory will stop working.\n"
-            "Erase each machine that you have removed or replaced: if it starts later, it cannot learn of that.",
+            "Certificates from 'hasys cert issue' and copies of a server's client directory will stop working.",
         )
         echo(warning, err=True)
         if not is_interactive():

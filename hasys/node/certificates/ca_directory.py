@@ -6,16 +6,27 @@ new CA's key. Each ``retired-*.pem`` is a former CA with its key, which only a m
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
 
 from hasys.api.join.certificate_channel import RENEW, RETIRE, SIGN, TRUST
+from hasys.model.certificate_names import retired_identity_file
 from hasys.node.certificates import pki
 from hasys.node.certificates.pki import CertificateAuthority, IssuedCertificate
 from hasys.util.credentials import Credentials, overwrite
 from hasys.util.files import PUBLIC_MODE, lock_directory, read_or_empty, replace_file, replace_files
+
+MAX_RETIRED_IDENTITIES = 24
+"""More would not fit into a message of the certificate channel."""
+
+
+def write_retired_identities(files: Credentials, identities: Mapping[str, str]) -> None:
+    """Store the result of :meth:`CaDirectory.issue_retired_identities` next to the member's certificate."""
+    for ca, pem in identities.items():
+        overwrite(files.directory / retired_identity_file(ca), pem.encode(), like=files.key)
 
 
 def update_trust(file: Path, ca: x509.Certificate, stage: int) -> None:
@@ -52,6 +63,20 @@ class CaDirectory:
             for file in sorted(self.path.glob("retired-*.pem"))
         ]
 
+    def keep_retired(self, pem: bytes) -> None:
+        """Store the certificate and key of a former CA."""
+        name = f"retired-{pki.fingerprint(pki.parse_certificate(pem.decode()))[:16]}.pem"
+        overwrite(self.path / name, pem, like=self.path / "ca.key")
+
+    def issue_retired_identities(self, member: x509.Certificate) -> dict[str, str]:
+        """Return, by CA ID, the identities with which a member tells machines of a retired CA that they are out."""
+        by_age = sorted(self.retired(), key=lambda ca: ca.issued.certificate.not_valid_after_utc)
+        return {ca.id: ca.issue_retired_identity(member) for ca in by_age[-MAX_RETIRED_IDENTITIES:]}
+
+    def refresh_retired_identities(self, files: Credentials) -> None:
+        """Write these identities for a member whose files are on this machine."""
+        write_retired_identities(files, self.issue_retired_identities(pki.read_certificate(files.certificate)))
+
     def known_certificates(self) -> list[x509.Certificate]:
         """Return the certificates of the trusted and the retired CAs."""
         return [*pki.read_certificates(self.path / "ca.crt"), *(ca.issued.certificate for ca in self.retired())]
@@ -65,8 +90,7 @@ class CaDirectory:
                 overwrite(self._next_key, new.key_pem, like=key)
             if stage >= SIGN and (old := authority.issued).certificate.subject != new.certificate.subject:
                 self._managers.unlink(missing_ok=True)
-                retired = self.path / f"retired-{pki.fingerprint(old.certificate)[:16]}.pem"
-                overwrite(retired, old.certificate_pem + old.key_pem, like=key)
+                self.keep_retired(old.certificate_pem + old.key_pem)
                 overwrite(key, new.key_pem)
             if stage == RETIRE:
                 self._next_key.unlink(missing_ok=True)
@@ -78,7 +102,9 @@ class CaDirectory:
         authority, (key, public_key) = self.current(), pki.create_key_pair()
         with lock_directory(files.directory):
             files.finish_switch()
-            new = authority.extend(pki.read_certificate(files.certificate), pki.parse_public_key(public_key))
+            new = authority.extend(
+                pki.read_certificate(files.certificate), pki.parse_public_key(public_key), may_shorten=True
+            )
             replace_files({
                 files.key: (key, 0o600),
                 files.certificate: (pki.to_pem(new), PUBLIC_MODE),
@@ -93,6 +119,8 @@ class CaDirectory:
                 old, retired = pki.read_certificate(files.certificate), (ca.issued.certificate for ca in self.retired())
                 if pki.is_issued_by(old, *(self.known_certificates() if files.seconds_left() < 0 else retired)):
                     self.reissue(files)
+                if kind == "node":
+                    self.refresh_retired_identities(files)
 
     def renewed_managers(self) -> tuple[str, ...]:
         """Return the managers that are known to use the new CA."""

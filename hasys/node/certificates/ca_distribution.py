@@ -18,6 +18,7 @@ from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
+from hasys.node.certificates.ca_directory import CaDirectory
 from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.creation.cluster_directory import write_ca_dir
 from hasys.util.files import lock_directory, sync_directory
@@ -89,7 +90,7 @@ async def fetch_ca(config: NodeConfig, members: Sequence[Member] | None = None) 
     response = await _query(local_context(config), survey.holders[0], include_key=True)
     if isinstance(response, HasysError):
         raise response
-    _store_ca(config, response.key)
+    _store_ca(config, response.key, response.retired)
     return survey.holders[0].name
 
 
@@ -113,7 +114,7 @@ async def _query(context: Context, member: Member, *, include_key: bool = False)
         return error
 
 
-def _store_ca(config: NodeConfig, key: bytes) -> None:
+def _store_ca(config: NodeConfig, key: bytes, retired: Sequence[bytes]) -> None:
     """Write the CA directory atomically, after checking that ``key`` belongs to this member's CA certificate."""
     cluster_dir = config.path.parent.parent
     target = cluster_dir / "ca"
@@ -124,6 +125,8 @@ def _store_ca(config: NodeConfig, key: bytes) -> None:
         try:
             write_ca_dir(staged, config.cluster, config.ca.read_bytes(), key, config.lease_secret.read_bytes())
             CertificateAuthority.load(staged)
+            for pem in retired:
+                CaDirectory(staged).keep_retired(pem)
             sync_directory(staged)
             if target.is_dir():  # Only the key was moved away. It comes last, because it marks a complete directory.
                 for file in sorted(staged.iterdir(), key=lambda file: file.name == "ca.key"):

@@ -98,7 +98,7 @@ class CaReplacement:
     async def _lost_members(self) -> set[str]:
         """Return the members that may be left out. Raises ``Refused`` if a member is absent that may not.
 
-        A member of the old CA cannot learn that the cluster has continued without it. It must therefore be unable to
+        A member of the old CA cannot follow what the cluster decides without it. It must therefore be unable to
         serve by itself, unlike another site, the peer of a pair, or the members that a survivor has left behind.
         """
         states = {member_from_proto(view.name, view): view.state for view in (await self._client.members()).members}

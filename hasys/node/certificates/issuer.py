@@ -106,10 +106,13 @@ class Issuer:
                 continue
             is_due = stage == RENEW and pki.is_due(old) and pki.lifetime_policy(old) != FIXED
             if is_forced or is_due or (stage >= REISSUE and not pki.is_issued_by(old, ca)):
-                certificates[kind] = pki.to_pem(authority.extend(old, pki.parse_public_key(key.next_key))).decode()
+                public_key, owner_time = pki.parse_public_key(key.next_key), 0 if is_forced else offer.unix_time
+                new = authority.extend(old, public_key, owner_time=owner_time, may_shorten=is_forced)
+                certificates[kind] = pki.to_pem(new).decode()
         ca_key = authority.issued.key_pem.decode() if has_ca_key and stage != RENEW else ""
-        reply = send(Grant(stage, pki.to_pem(ca).decode(), certificates, ca_key))
         result = pki.parse_certificate(certificates.get(main_kind, main.certificate))
+        retired = self.directory.issue_retired_identities(result) if stage == RETIRE and main_kind == "node" else {}
+        reply = send(Grant(stage, pki.to_pem(ca).decode(), certificates, ca_key, retired))
         return Outcome(result.not_valid_after_utc, has_ca_key, reply.managers)
 
     def _trusts_retired_ca(self, offer: Offer) -> bool:

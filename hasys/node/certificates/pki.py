@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from hasys.model import key_generation
-from hasys.model.certificate_names import FIXED, ISSUER_ROLE, RENEWING
+from hasys.model.certificate_names import FIXED, ISSUER_ROLE, RENEWING, ca_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.util.certificate_validity import RENEWAL_SECONDS
@@ -83,6 +83,11 @@ class CertificateAuthority:
     def organization(self) -> str:
         """The organization, ``hasys:<cluster id>``, in the subject of every certificate of this cluster."""
         return organization(self.issued.certificate)
+
+    @property
+    def id(self) -> str:
+        """What distinguishes this CA from the cluster's earlier and later ones."""
+        return ca_id(_subject_attribute(self.issued.certificate, NameOID.SERIAL_NUMBER))
 
     @classmethod
     def create(cls, cluster: str, cluster_id: str) -> CertificateAuthority:
@@ -142,6 +147,14 @@ class CertificateAuthority:
         alt_names += [x509.IPAddress(ipaddress.ip_address(a)) for a in addresses]
         return self._issue_certificate("node", name, alt_names, key=key)
 
+    def issue_retired_identity(self, member: x509.Certificate) -> str:
+        """Return a key and a certificate with the member's subject, followed by this retired CA, in PEM format."""
+        ca, key = self.issued.certificate, ec.generate_private_key(ec.SECP256R1())
+        builder = _make_certificate_builder(
+            member.subject, ca.subject, key.public_key(), LEAF_LIFETIME, ca.not_valid_before_utc, ca.not_valid_after_utc
+        )
+        return (_key_to_pem(key) + to_pem(self._sign_leaf(builder, [x509.DNSName(common_name(member))]), ca)).decode()
+
     def issue_client_certificate(self, role: str, name: str, days: int | None = None) -> IssuedCertificate:
         """Issue a client certificate that renews itself, or else one that ends after ``days`` for good."""
         lifetime = datetime.timedelta(days=days) if days else None
@@ -163,16 +176,29 @@ class CertificateAuthority:
         ca_remaining = self.issued.certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
         return self._issue_certificate("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
 
-    def extend(self, old: x509.Certificate, key: ec.EllipticCurvePublicKey | None = None) -> x509.Certificate:
+    def extend(
+        self,
+        old: x509.Certificate,
+        key: ec.EllipticCurvePublicKey | None = None,
+        *,
+        owner_time: int = 0,
+        may_shorten: bool = False,
+    ) -> x509.Certificate:
         """Issue a certificate with the identity of ``old``, which the caller has verified, for its key or for ``key``.
 
-        It never ends earlier than ``old``, and a fixed lifetime stays as it is.
+        If ``old`` seems to have expired years ago, this clock may be wrong, so an earlier ``owner_time`` (the Unix time
+        on the owner's machine) prevails. The result ends before ``old`` only with ``may_shorten``. A fixed lifetime
+        stays as it is.
         """
         public_key, ca, subject = key or old.public_key(), self.issued.certificate, old.subject
         assert isinstance(public_key, ec.EllipticCurvePublicKey)
         end = old.not_valid_after_utc
         if lifetime_policy(old) != FIXED:
-            end = max(end, _now() + LEAF_LIFETIME)
+            now = _now()
+            if now > end + LEAF_LIFETIME and 0 < owner_time < now.timestamp():
+                now = datetime.datetime.fromtimestamp(owner_time, datetime.UTC)
+            is_reset = may_shorten and organizational_unit(old) != "manager"
+            end = now + LEAF_LIFETIME if is_reset else max(end, now + LEAF_LIFETIME)
         if organizational_unit(old) == "manager" and not _subject_attribute(old, NameOID.DN_QUALIFIER):
             subject = x509.Name([*subject, x509.NameAttribute(NameOID.DN_QUALIFIER, fingerprint(old))])
         builder = _make_certificate_builder(
@@ -351,9 +377,13 @@ def _make_certificate_builder(
     )
 
 
+def current_time() -> float:
+    """Return the Unix time from which a lifetime counts. An obviously lagging clock would shorten it."""
+    return max(time.time(), _current_time_lower_bound())
+
+
 def _now() -> datetime.datetime:
-    # A lagging clock would shorten the lifetime.
-    return datetime.datetime.fromtimestamp(int(max(time.time(), _current_time_lower_bound())), datetime.UTC)
+    return datetime.datetime.fromtimestamp(int(current_time()), datetime.UTC)
 
 
 def _self_sign(

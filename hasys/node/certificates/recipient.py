@@ -13,7 +13,7 @@ from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node.certificates import pki
-from hasys.node.certificates.ca_directory import CaDirectory, update_trust
+from hasys.node.certificates.ca_directory import CaDirectory, update_trust, write_retired_identities
 from hasys.node.certificates.renewal import find_local_ca, member_credentials
 from hasys.util.certificate_validity import is_same_cluster
 from hasys.util.credentials import Credentials
@@ -42,6 +42,7 @@ class Recipient:
         ca = pki.parse_certificate(request.ca)
         for kind, files in self.credentials.items():
             with lock_directory(files.directory):
+                write_retired_identities(files, request.retired_identities if kind == "node" else {})
                 _install(files, ca, request.stage, request.certificates.get(kind, ""), is_node=kind == "node")
         if self.ca is not None and request.ca_key:
             self.ca.advance(pki.IssuedCertificate(ca, pki.parse_key(request.ca_key.encode())), request.stage)
@@ -56,7 +57,7 @@ class Recipient:
         if self.ca is not None:
             with suppress(ConfigRefused):  # Nor must a damaged CA directory.
                 ca_proof = pki.sign_text(self.ca.current().issued.key, keys[first].next_key)
-        return Offer(files.ca.read_text("ascii"), keys, ca_proof)
+        return Offer(files.ca.read_text("ascii"), keys, ca_proof, int(pki.current_time()))
 
 
 def _offer_key(files: Credentials) -> KeyOffer:

@@ -50,8 +50,24 @@ async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECO
         async with asyncio.timeout(timeout), Client(replace(from_node_config(config), servers=servers)) as client:
             await client.list("Cluster", timeout=timeout)  # A server denies every request of a removed node.
     except (HasysError, OSError) as e:
-        return isinstance(e, NotAMember)
+        return isinstance(e, NotAMember) or await _is_refused_by_stores(config, timeout)
     return False
+
+
+async def _is_refused_by_stores(config: NodeConfig, timeout: float) -> bool:
+    """Ask on the consensus ports, which, unlike the API, also respond to a machine whose CA has been replaced."""
+    from hasys.store.log.connections import TlsContexts
+    from hasys.store.log.former_members import reports_removal
+
+    if not config.me.has_store:  # The consensus port refuses every observer without a store.
+        return False
+    try:
+        tls = TlsContexts.load(config)
+    except HasysError:
+        return False
+    others = (member for member in config.voters if member.name != config.name)
+    replies = await asyncio.gather(*(reports_removal(m, a, tls, timeout) for m in others for a in m.addresses))
+    return True in replies and False not in replies  # A store that lags may not know of a new member yet.
 
 
 def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:

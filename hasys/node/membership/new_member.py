@@ -14,6 +14,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.node.certificates.ca_directory import CaDirectory
 from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.creation.arbiter_setting import read_arbiter_files
 from hasys.node.creation.cluster_directory import write_member_dir
@@ -21,6 +22,7 @@ from hasys.node.creation.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.creation.init_validation import ClusterPlan
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util.certificate_validity import read_key_generation
+from hasys.util.credentials import Credentials
 from hasys.v1 import api_pb2 as api
 
 
@@ -94,6 +96,8 @@ def create_member_dir(
     staging_dir = Path(tempfile.mkdtemp(prefix=".member-", dir=new.out))
     try:
         write_member_dir(staging_dir / new.member.name, new.member, authority, plan, secret)
+        files = Credentials.in_directory(staging_dir / new.member.name, "node")
+        CaDirectory(new.ca_dir).refresh_retired_identities(files)
         (staging_dir / new.member.name).rename(target)
     finally:
         shutil.rmtree(staging_dir, ignore_errors=True)

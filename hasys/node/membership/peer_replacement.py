@@ -30,6 +30,7 @@ from hasys.guard.router_link import find_router_network
 from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut
+from hasys.node.certificates.ca_directory import CaDirectory
 from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.creation.init_validation import check_members
 from hasys.node.join_server import remove_member_dir
@@ -41,6 +42,7 @@ from hasys.store.sites.generations import replay_log
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util import group_state_files
 from hasys.util.certificate_validity import read_key_generation
+from hasys.util.credentials import Credentials
 from hasys.util.files import PUBLIC_MODE, lock_directory, read_text, replace_file
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import Attempts, wait_until
@@ -135,6 +137,7 @@ def execute_replacement(plan: ReplacementPlan) -> None:
     request.write(config)
     with lock_directory(config.certificate.parent):  # A renewal must not change the key meanwhile.
         _reissue_certificate(config, CertificateAuthority.load(new.ca_dir).for_generation(request.generation))
+        CaDirectory(new.ca_dir).refresh_retired_identities(Credentials(config.ca, config.certificate, config.key))
     _write_peer_addresses(config, plan.lost, new.member)
     _restart_store(config)
     _wait(lambda: _is_log_prepared(config, request), config, "store")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import socket
 import ssl
 import struct
@@ -15,18 +16,25 @@ from asyncio.sslproto import SSLProtocol
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar, cast
 
 from google.protobuf.message import DecodeError
 
 from hasys.config import NodeConfig
+from hasys.model.certificate_names import FIRST_CA, retired_identity_file
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.portable import sockets
-from hasys.util.certificate_validity import is_clock_behind, read_key_generation, wrong_clock_message
+from hasys.util.certificate_validity import (
+    is_clock_behind,
+    read_ca_ids,
+    read_issuer_id,
+    read_key_generation,
+    wrong_clock_message,
+)
 from hasys.util.files import signature
-from hasys.util.tls import NotANodeCertificate, cluster_protocol, node_name, tls_context
+from hasys.util.tls import NO_CHECK_TIME, NotANodeCertificate, cluster_protocol, node_name, peer_ca_id, tls_context
 from hasys.v1 import raft_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -60,6 +68,7 @@ _VALIDITY_ERRORS = {
 _UNKNOWN_CA_ERRORS = (19, 20)
 """X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY."""
 _EXPIRED_ALERT = "SSLV3_ALERT_CERTIFICATE_EXPIRED"
+_CA_SERVER_NAME = re.compile(rb"([0-9a-f]{16})\.ca\.hasys")
 _LENGTH = struct.Struct(">I")
 _M = TypeVar("_M", pb.Hello, pb.Message, pb.Refusal)
 MAX_REFUSAL_BYTES = 1024
@@ -82,6 +91,10 @@ class PeerRejected(Exception):
 
 class NotAMember(PeerRejected):
     """The membership in the log does not include the member that dialed."""
+
+
+class RetiredCa(PeerRejected):
+    """The certificate of the member that dialed is from a CA that has been replaced."""
 
 
 class LeftBehind(PeerRejected):
@@ -138,6 +151,29 @@ class TlsContexts:
     """The signature of the files when they were last read."""
     key_generation: int = 0
     """The key generation of the certificate. See :mod:`hasys.model.key_generation`."""
+    own_ca: str = FIRST_CA
+    trusted_cas: frozenset[str] = frozenset({FIRST_CA})
+    _retired: dict[str, tuple[object, ssl.SSLContext]] = field(default_factory=dict)
+
+    @property
+    def server_name(self) -> str:
+        """The name in the ClientHello that states this member's CA. The first has none, as in earlier versions."""
+        return "" if self.own_ca == FIRST_CA else f"{self.own_ca}.ca.hasys"
+
+    def find_retired_context(self, client_hello: bytes) -> ssl.SSLContext | None:
+        """Return the context for a dialer that states a retired CA. Raises ``OSError``.
+
+        Anyone may have that CA's key, so such a connection must only be refused.
+        """
+        ca = match[1].decode() if (match := _CA_SERVER_NAME.search(client_hello)) else FIRST_CA
+        file = self.config.certificate.with_name(retired_identity_file(ca))
+        if ca in self.trusted_cas or (version := signature(file)) is None:
+            return None
+        if ca not in self._retired or self._retired[ca][0] != version:
+            context = tls_context(file, file, file, server=True)
+            context.verify_flags |= NO_CHECK_TIME
+            self._retired[ca] = version, context
+        return self._retired[ca][1]
 
     @classmethod
     def load(cls, config: NodeConfig) -> TlsContexts:
@@ -159,7 +195,8 @@ class TlsContexts:
                 )
             ) from e
         client.set_alpn_protocols([cluster_protocol(config.cluster_id)])
-        return cls(server, client, config, current, read_key_generation(config.certificate))
+        cas = read_issuer_id(config.certificate), read_ca_ids(config.ca)
+        return cls(server, client, config, current, read_key_generation(config.certificate), *cas)
 
     @staticmethod
     def signature(config: NodeConfig) -> tuple[object, ...]:
@@ -180,6 +217,7 @@ class TlsContexts:
             return
         self.server, self.client, self.loaded_signature = reloaded.server, reloaded.client, reloaded.loaded_signature
         self.key_generation = reloaded.key_generation
+        self.own_ca, self.trusted_cas = reloaded.own_ca, reloaded.trusted_cas
 
 
 def certificate_validity_advice(error: Exception | None) -> str:
@@ -193,7 +231,8 @@ def certificate_validity_advice(error: Exception | None) -> str:
             "{cause}; renew the certificate, or correct the clock that is wrong",
             cause=_VALIDITY_ERRORS[error.verify_code],
         )
-    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _UNKNOWN_CA_ERRORS:
+    is_unknown = isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _UNKNOWN_CA_ERRORS
+    if is_unknown or isinstance(error, RetiredCa):
         return msg(
             "store_transport.other_ca",
             "the peer's certificate is from another CA; if a member was off while the CA was replaced, run "
@@ -244,6 +283,7 @@ class Sender(asyncio.Protocol):
     ) -> None:
         self._check_keys = check_keys
         self._peer_name = expected_peer
+        self.peer_ca = ""
         self._hello = hello
         self._on_open = on_open
         self._bulk_queue: deque[bytes] = deque()
@@ -260,6 +300,7 @@ class Sender(asyncio.Protocol):
             if name != self._peer_name:
                 raise PeerRejected(f"{name} responded at the address of {self._peer_name}")
             self._check_keys(name, transport)
+            self.peer_ca = peer_ca_id(transport.get_extra_info("peercert"))
         except PeerRejected as e:
             self._close(e)
             return
@@ -313,6 +354,8 @@ class Sender(asyncio.Protocol):
                 refusal = _parse_frame(pb.Refusal, body)
                 if refusal.HasField("survivor"):
                     raise LeftBehind(refusal.survivor)
+                if refusal.retired_ca:
+                    raise RetiredCa("the CA of this member has been replaced")
                 if not refusal.no_member:
                     raise PeerRejected(
                         f"{self._peer_name} refused the connection for a reason that this version does not know"
@@ -344,7 +387,7 @@ class Receiver(asyncio.Protocol):
         self._owner = owner
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
-        self.name = ""
+        self.name = self.peer_ca = ""
         self.network: int | None = None
         self._refused = False
         self._early_data = b""
@@ -353,7 +396,7 @@ class Receiver(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         try:
-            self.name = peer_name(transport)
+            self.name, self.peer_ca = peer_name(transport), peer_ca_id(transport.get_extra_info("peercert"))
             self._owner.check_member(self.name)
             self._owner.check_keys(self.name, transport)
             set_socket_options(transport)
@@ -398,8 +441,12 @@ class Receiver(asyncio.Protocol):
     def _refuse(self, error: PeerRejected) -> None:
         self._refused = True
         self._owner.on_refused(self._transport, error)
-        if isinstance(error, NotAMember | LeftBehind) and self._transport is not None:
-            refusal = pb.Refusal(survivor=error.hello) if isinstance(error, LeftBehind) else pb.Refusal(no_member=True)
+        if isinstance(error, NotAMember | LeftBehind | RetiredCa) and self._transport is not None:
+            refusal = pb.Refusal(
+                no_member=isinstance(error, NotAMember),
+                survivor=error.hello if isinstance(error, LeftBehind) else None,
+                retired_ca=isinstance(error, RetiredCa),
+            )
             self._transport.write(encode_frame(refusal))
             # let the peer close first: an abort could overtake the refusal
             asyncio.get_running_loop().call_later(REFUSAL_LINGER_SECONDS, self.abort)

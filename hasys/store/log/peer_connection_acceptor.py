@@ -41,11 +41,11 @@ class ConnectionAcceptor:
     def __init__(
         self,
         tls: TlsContexts,
-        new_receiver: Callable[[], Receiver],
+        new_receiver: Callable[[bool], Receiver],
         spawn: Callable[[Coroutine[object, object, None]], object],
         on_certificate_channel: Callable[[socket.socket, str], None] = lambda connection, source: connection.close(),
     ) -> None:
-        """``new_receiver`` creates the protocol for one connection.
+        """``new_receiver`` creates the protocol for one connection. Its argument says that the CA is retired.
 
         ``spawn`` starts a task that ends with its owner. ``on_certificate_channel`` takes over the connections of
         :mod:`hasys.api.join.certificate_channel`.
@@ -147,24 +147,26 @@ class ConnectionAcceptor:
         loop = asyncio.get_running_loop()
         try:
             self._unclaimed.discard(connection)  # this task is now responsible for closing it
-            if SERVER_NAME.encode() in await _peek_hello(connection):
+            if SERVER_NAME.encode() in (hello := await _peek_hello(connection)):
                 self._on_certificate_channel(connection, source)
                 return
             transport, _ = await loop.connect_accepted_socket(asyncio.Protocol, connection)
             self._connections.add(transport)
-            await self._start_tls(transport, source)
+            await self._start_tls(transport, source, hello)
         except OSError as e:
             self.record_refusal(source, e)
         finally:
             self._handshakes[source] -= 1
             self._handshakes += Counter()  # drop sources whose count is zero
 
-    async def _start_tls(self, transport: asyncio.Transport, source: str) -> None:
-        receiver, loop = self._new_receiver(), asyncio.get_running_loop()
+    async def _start_tls(self, transport: asyncio.Transport, source: str, hello: bytes) -> None:
+        loop = asyncio.get_running_loop()
         self._tls.reload_if_changed()
         try:
+            retired = self._tls.find_retired_context(hello)
+            receiver, context = self._new_receiver(retired is not None), retired or self._tls.server
             encrypted = await loop.start_tls(
-                transport, receiver, self._tls.server, server_side=True, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_SECONDS
+                transport, receiver, context, server_side=True, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_SECONDS
             )
         except OSError as e:
             self.record_refusal(source, e)

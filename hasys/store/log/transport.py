@@ -21,11 +21,13 @@ from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
 from hasys.model import key_generation
 from hasys.store.log import connections
+from hasys.store.log.former_members import RetiredCaRefuser
 from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
 from hasys.store.log.peers import Peer, PeerPath, create_peer, open_socket
 from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.raft.state import OutgoingMessage
 from hasys.store.shared_ports import SharedPorts
+from hasys.util.files import signature
 from hasys.util.tls import peer_key_generation
 from hasys.v1 import raft_pb2 as pb
 
@@ -41,6 +43,7 @@ BACKOFF_RESET_SECONDS = 2.0
 PATH_TIMEOUT_SECONDS = 1.5
 """A path is dialed again if nothing has been received on it for this long after a message was sent."""
 PATH_CHECK_SECONDS = 0.5
+TRUST_CHECK_SECONDS = 1.0
 PATH_STABLE_SECONDS = 2.0
 """Time for which a network must stay lost or restored before that is reported, so that a restart is not."""
 
@@ -90,8 +93,12 @@ class Transport:
         self.rejected_by: frozenset[str] = frozenset()
         """The peers that say that this member is no longer a member."""
         certificates = ChannelServer(config, callbacks.get_all_members)
+        refuser = RetiredCaRefuser(self, self._build_hello)
         self._acceptor = ConnectionAcceptor(
-            contexts, lambda: connections.Receiver(self), self._spawn, certificates.accept
+            contexts,
+            lambda is_retired: connections.Receiver(refuser if is_retired else self),
+            self._spawn,
+            certificates.accept,
         )
 
     # ------------------------------------------------------------ lifecycle
@@ -107,6 +114,7 @@ class Transport:
         for peer in self.peers.values():
             self._start_dialing(peer)
         self._spawn(self._monitor_paths())
+        self._spawn(self._close_connections_of_retired_cas())
 
     def _on_shared_port_connection(self, connection: socket.socket, source: str) -> None:
         if self._stopping:
@@ -358,7 +366,9 @@ class Transport:
             self._tls.reload_if_changed()
             async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
                 sock = await open_socket(path.address, path.port)
-                await loop.create_connection(lambda: sender, sock=sock, ssl=self._tls.client, server_hostname="")
+                await loop.create_connection(
+                    lambda: sender, sock=sock, ssl=self._tls.client, server_hostname=self._tls.server_name
+                )
         except (OSError, TimeoutError) as e:
             self._log_dial_error(path, e)
             peer.certificate_error = connections.certificate_validity_advice(e)
@@ -444,6 +454,20 @@ class Transport:
         """Return the feature level that this member and each connected peer supports."""
         peer_levels = {peer.name: peer.level for peer in self.peers.values() if peer.level}
         return {**peer_levels, self._config.name: max_supported_cluster_level.LEVEL}
+
+    async def _close_connections_of_retired_cas(self) -> None:
+        """TLS checks the CA only in the handshake. One connection ends at a time, so that a majority stays in touch."""
+        version = signature(self._config.ca)
+        while True:
+            await asyncio.sleep(TRUST_CHECK_SECONDS)
+            if version != (version := signature(self._config.ca)):
+                self._tls.reload_if_changed()
+            ends: list[connections.Sender | connections.Receiver] = []
+            for peer in self.peers.values():
+                ends += peer.receivers
+                ends += (path.sender for path in peer.paths if path.is_open and path.sender is not None)
+            if outdated := [end for end in ends if end.peer_ca not in self._tls.trusted_cas]:
+                outdated[0].abort()
 
     async def _monitor_paths(self) -> None:
         """Report changes of the unreachable addresses, and redial paths on which nothing is received.

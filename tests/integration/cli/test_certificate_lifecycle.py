@@ -6,20 +6,26 @@ import asyncio
 import shutil
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+import grpc
 import pytest
 
 from hasys.api.client import Client, load_context
 from hasys.api.client.certificate_renewal import renew_certificate
+from hasys.api.client.tls import TlsIdentity
 from hasys.api.join.certificate_channel import REISSUE
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.user_roles import Role
 from hasys.config import Member
-from hasys.manager.cluster_registry import WatchedCluster
-from hasys.model.errors import Refused
+from hasys.config.node_yaml_parser import load
+from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
+from hasys.model.errors import Refused, Unavailable
 from hasys.node.certificates import pki
+from hasys.node.certificates.ca_directory import CaDirectory
+from hasys.node.certificates.ca_distribution import fetch_ca
 from hasys.node.certificates.issuer import Issuer, Outcome
 from hasys.node.creation.cluster_directory import write_client_dir
 from hasys.workflows.manager_enrollment import manager_object
@@ -53,6 +59,16 @@ def issue(machines: Machines, name: str, *options: str) -> Path:
 
 def has_access(machines: Machines, directory: Path) -> bool:
     return machines.hasys("--context", directory, "member", "list").exit_code == 0
+
+
+async def watch_until_closed(directory: Path, server: str, is_open: asyncio.Event) -> None:
+    """Read a stream that, unlike a watch of objects, does not end with a change of the leader."""
+    context = load_context(directory)
+    credentials = TlsIdentity(context.ca, context.certificate, context.key).client_credentials()
+    async with grpc.aio.secure_channel(server, credentials, [("grpc.enable_http_proxy", 0)]) as channel:
+        with suppress(grpc.aio.AioRpcError):
+            async for _ in channel.unary_stream("/grpc.health.v1.Health/Watch")(b""):
+                is_open.set()
 
 
 def test_cluster_whose_certificates_expired_while_it_was_off_returns_by_itself(machines: Machines) -> None:
@@ -110,6 +126,9 @@ def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients
     async def replace_while_connected() -> None:
         async with Client(load_context(guest)) as old, asyncio.TaskGroup() as tasks:
             await old.apply([manager_object("office", Role.VIEWER, pki.fingerprint(issued.certificate))])
+            is_open = asyncio.Event()
+            streams = [tasks.create_task(watch_until_closed(guest, s, is_open)) for s in old.context.servers]
+            await is_open.wait()
             manager = tasks.create_task(WatchedCluster(office, time.time, lambda: None, []).follow())
             command = await asyncio.create_subprocess_exec(
                 sys.executable,
@@ -124,12 +143,13 @@ def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients
             )
             finished = tasks.create_task(command.wait())
             while not finished.done():  # The calls keep the connection open.
-                with suppress(Denied):
+                with suppress(Denied, Unavailable):
                     await old.members()
                 await asyncio.wait([finished], timeout=1)
             assert finished.result() == 0
-            with pytest.raises(Denied, match=pattern("authentication.retired_ca")):
+            with pytest.raises((Denied, Unavailable)):
                 await old.members()
+            await asyncio.wait_for(asyncio.gather(*streams), 30)
             manager.cancel()
 
     asyncio.run(replace_while_connected())
@@ -138,6 +158,34 @@ def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients
     assert (has_access(machines, guest), days_left(guest / "client.crt")) == (True, 30)
     cluster.run_ok("delete", "manager", "office")
     assert not has_access(machines, office)
+
+
+def test_later_members_and_enrollments_are_linked_to_the_retired_ca(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machines.form()
+    clusters = shutil.copytree(machines.root / "n1/client", machines.root / "clusters/shop").parent
+    machines.cluster.run_ok("cert", "renew", "--replace-ca", "--yes")
+
+    async def join(token: str, directory_for: Callable[[str], Path]) -> Path:
+        return shutil.copytree(machines.root / "n1/client", directory_for("shop"))
+
+    async def enroll_again() -> str:
+        registry = ClusterRegistry(clusters, time.time)
+        await registry.follow_stored_clusters()
+        try:
+            return (await registry.join("token")).id
+        finally:
+            await registry.close()
+
+    monkeypatch.setattr("hasys.manager.cluster_registry.join_manager", join)
+    assert asyncio.run(enroll_again()) == "shop"
+
+    shutil.rmtree(machines.root / "n2/ca")
+    asyncio.run(fetch_ca(load(machines.root / "n2/n2")))
+    (identity := machines.root / "w/w/retired-ca-first.pem").unlink()
+    CaDirectory(machines.root / "n2/ca").refresh_undelivered(identity.parent)
+    assert pki.common_name(pki.read_certificate(identity)) == "w"
 
 
 def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back(machines: Machines) -> None:

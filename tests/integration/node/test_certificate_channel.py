@@ -9,16 +9,18 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.api.client import load_context
 from hasys.api.join import certificate_channel as channel
+from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
@@ -27,9 +29,14 @@ from hasys.node.certificates.ca_directory import CaDirectory
 from hasys.node.certificates.ca_replacement import CaReplacement
 from hasys.node.certificates.issuer import Issuer
 from hasys.node.certificates.self_renewal import renew_own_certificates
+from hasys.node.membership.leave import was_removed
 from hasys.portable import files as portable_files
+from hasys.store.log.connections import TlsContexts
+from hasys.store.log.shutdown_reasons import NodeReplaced
+from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.util.credentials import Credentials
 from hasys.util.tls import tls_context
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.chaos.cluster import random_subnet
@@ -342,3 +349,126 @@ def test_files_of_a_member_that_has_not_joined_are_reissued_for_the_new_ca(membe
     members.replace_ca()
     CaDirectory(members.ca).refresh_undelivered(members.original / "w")
     assert connects(Credentials.in_directory(members.original / "w", "node"), members.files("n1"))
+
+
+def on_free_ports(config: NodeConfig) -> NodeConfig:
+    """Avoid the consensus ports, on which :class:`Members` listens."""
+    return replace(config, members=tuple(replace(m, raft_port=m.raft_port + 100) for m in config.members))
+
+
+@asynccontextmanager
+async def consensus(config: NodeConfig, peer: str, generation: int = 1) -> AsyncIterator[tuple[Transport, Mock]]:
+    """Run the transport of a pair's store. The mock records what it reports."""
+    config, owner = replace(on_free_ports(config), policy="safe"), Mock()
+    callbacks = TransportCallbacks(
+        owner.message, owner.connected, owner.disconnected, owner.closed, owner.failure,
+        get_log_identity=lambda: (generation, False), has_membership=lambda: True,
+        on_other_generation=owner.other_generation,
+    )  # fmt: skip
+    transport = Transport(config, TlsContexts.load(config), callbacks)
+    transport.set_members(member for member in config.members if member.name == peer)
+    await transport.start()
+    try:
+        yield transport, owner
+    finally:
+        await transport.stop()
+
+
+async def eventually(condition: Callable[[], object]) -> None:
+    async for _ in Attempts(20, 0.02):
+        if condition():
+            return
+    pytest.fail("the condition never held")
+
+
+def set_key_generation(config: NodeConfig, ca: Path) -> None:
+    authority, key = CaDirectory(ca).current().for_generation(1), pki.parse_key(config.key.read_bytes())
+    issued = authority.issue_node_certificate(config.name, config.me.addresses, key)
+    config.certificate.write_bytes(issued.certificate_pem)
+
+
+@pytest.mark.parametrize(("earlier", "later"), [(0, 0), (0, 1), (0, 2), (1, 1)])
+@pytest.mark.parametrize("fate", ["replaced", "removed"])
+def test_former_machine_learns_its_fate_after_any_replacements(
+    members: Members, fate: str, earlier: int, later: int
+) -> None:
+    for _ in range(earlier):
+        members.replace_ca()
+    former = load(shutil.copytree(members.root / "n2/n2", members.root / "former/n2"))
+    if fate == "replaced":
+        set_key_generation(members.configs["n1"], members.ca)
+    for _ in range(later):
+        members.replace_ca()
+
+    async def boot() -> None:
+        async with (
+            consensus(members.configs["n1"], "n2" if fate == "replaced" else "w") as (_, present),
+            consensus(former, "n1") as (transport, owner),
+        ):
+            await eventually(lambda: owner.failure.called if fate == "replaced" else transport.rejected_by)
+            assert all(isinstance(call.args[0], NodeReplaced) for call in owner.failure.mock_calls)
+            assert present.mock_calls == []
+            if (earlier, later) == (0, 1):
+                assert await was_removed(on_free_ports(former))
+
+    asyncio.run(boot())
+
+
+@pytest.mark.parametrize("claim", ["nothing", "key generation", "cluster generation"])
+def test_machine_of_a_retired_ca_has_no_effect_on_a_member(members: Members, claim: str) -> None:
+    members.replace_ca()
+    former = load(members.original / "n2")
+    if claim == "key generation":
+        set_key_generation(former, members.original / "ca")
+
+    async def boot() -> None:
+        async with (
+            consensus(members.configs["n1"], "n2") as (member, present),
+            consensus(former, "n1", 2 if claim == "cluster generation" else 1) as (transport, owner),
+        ):
+            if claim == "nothing":
+                await eventually(
+                    lambda: has_message(transport.peers["n1"].certificate_error, "store_transport.other_ca")
+                )
+                assert not await was_removed(on_free_ports(former))
+            elif claim == "cluster generation":
+                await eventually(lambda: owner.other_generation.called)
+            else:  # Without its own check, it completes the connection.
+                transport.check_keys = Mock()
+                await eventually(lambda: owner.disconnected.called)
+            assert (present.mock_calls, member.peers["n2"].receivers, transport.rejected_by) == ([], set(), set())
+
+    asyncio.run(boot())
+
+
+def test_open_consensus_connections_end_with_their_ca(members: Members) -> None:
+    async def replace_while_connected() -> None:
+        async with (
+            consensus(members.configs["n1"], "n2") as (member, _),
+            consensus(load(members.original / "n2"), "n1"),
+        ):
+            peer = member.peers["n2"]
+            await eventually(lambda: peer.receivers and peer.is_reachable)
+            await asyncio.to_thread(members.replace_ca)
+            await eventually(lambda: not peer.receivers and not peer.is_reachable)
+
+    asyncio.run(replace_while_connected())
+
+
+def test_issuer_whose_clock_is_ahead_gives_other_members_the_usual_lifetime(members: Members) -> None:
+    own, other = members.files("n1").certificate, members.files("w").certificate
+    set_days_left(members.ca, 100, own, other)
+    wrong = pki.read_certificate(own).not_valid_after_utc + 20 * pki.LEAF_LIFETIME
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pki, "_now", lambda: wrong)
+        members.renew("w")
+        CaDirectory(members.ca).reissue(members.files("n1"))
+    assert days_left(other) == 731 < days_left(own)
+    Issuer(CaDirectory(members.ca), is_manual=True).update_member(members.listed["n1"])
+    assert days_left(own) == 731
+
+
+def test_member_whose_clock_is_behind_gets_the_usual_lifetime(members: Members) -> None:
+    set_days_left(members.ca, 30, file := members.files("w").certificate)
+    file.write_bytes(pki.to_pem(CaDirectory(members.ca).current().extend(pki.read_certificate(file), owner_time=1)))
+    assert days_left(file) == 731
