@@ -29,6 +29,7 @@ from hasys.guard.freezer import Freezer
 from hasys.guard.gateway import Gateway
 from hasys.guard.injected_dependencies import GuardDependencies, PolicySource
 from hasys.guard.ownership_tokens import TokenStore
+from hasys.guard.program_watch import ProgramWatch
 from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
@@ -79,6 +80,7 @@ class Guard:
         holder.get_freeze_scope = self._get_freeze_scope
         self.store_prober = StoreProber(deps, self.state)
         self.step_aside = StepAside(deps)
+        self._programs = ProgramWatch(deps.machine.is_populated)
         self.tokens: TokenStore | None = None
         self._create_policy_components()
         self._is_loading_policy, self._policy_error = False, ""
@@ -463,6 +465,7 @@ class Guard:
             agent_error = msg(
                 "guard.agent_unresponsive", "the agent has not responded for {seconds:.1f} s", seconds=unresponsive_for
             )
+        self._programs.update(self.persistent_state, self.now(), None if agent_error else self.agent_seen_at)
         self._step_aside_if_broken(agent_error)
         if agent_error and self.persistent_state.held:
             self._on_agent_unresponsive(agent_error)
@@ -474,9 +477,11 @@ class Guard:
         is_requested = self.agent_connected_at < self.deps.agent_stop_announced_at() <= self.now()
         has_lease = holder.lease_status(self.now())[0]
         has_older_leader = self.persistent_state.level < cluster_level.STEP_ASIDE  # It names no replaceable groups.
+        crashed = self._programs.find_crashed_groups(self.deps.read_service_report().vital)
+        replaceable = (*holder.replaceable, *(g for g in holder.replaceable_after_crash if g in crashed))
         if is_requested or (has_older_leader and (holder.policy == MAJORITY or has_lease)):
             self.apply(holder.revoke_all_groups(reason))
-        elif has_lease and (revoked := [e for group in holder.replaceable for e in holder.revoke_group(group, reason)]):
+        elif has_lease and (revoked := [e for group in replaceable for e in holder.revoke_group(group, reason)]):
             self.apply(revoked)
         elif self.agent_connected and agent is not None:
             self.deps.log(f"killing the agent: {reason}")

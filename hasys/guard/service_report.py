@@ -28,6 +28,8 @@ class ServiceReport:
     """The groups that an operator has stopped without a leader, which the peer does not know."""
     unreplicated: frozenset[str] = frozenset()
     """The groups without replicated data."""
+    vital: frozenset[str] = frozenset()
+    """The resources without which their group has failed, as ``GROUP/NAME``."""
 
     def write(self, run_dir: Path) -> None:
         """Replace the file. May raise ``OSError``."""
@@ -38,6 +40,7 @@ class ServiceReport:
             "ready": sorted(self.ready),
             "stopped": sorted(self.stopped),
             "unreplicated": sorted(self.unreplicated),
+            "vital": sorted(self.vital),
         }
         replace_file(run_dir / _FILE, json.dumps(content).encode(), durable=False)
 
@@ -49,7 +52,7 @@ class ServiceReport:
             return cls(
                 {group: restore_codes(str(cause), content["codes"]) for group, cause in content["failures"].items()},
                 {group: frozenset(others) for group, others in content["companions"].items()},
-                *(frozenset(content[key]) for key in ("ready", "stopped", "unreplicated")),
+                *(frozenset(content[key]) for key in ("ready", "stopped", "unreplicated", "vital")),
             )
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
             return cls()

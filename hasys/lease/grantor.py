@@ -529,6 +529,7 @@ class Grantor(PossibleHolders):
         )
         self.replaceable: Mapping[str, tuple[str, ...]] = {}
         """The :attr:`Grant.replaceable` of each node. Placement keeps it up to date."""
+        self.replaceable_after_crash: Mapping[str, tuple[str, ...]] = {}
         self.handovers: deque[tuple[str, str, int, float]] = deque(maxlen=MAX_HANDOVERS)
         """The group, node, epoch and time (leader's clock) of each first grant of an epoch by this leader.
 
@@ -547,7 +548,7 @@ class Grantor(PossibleHolders):
         self._grant_records.clear()
         self._highest_epochs.clear()
         self._farms.reset()
-        self.replaceable = {}
+        self.replaceable = self.replaceable_after_crash = {}
         self._latest_expiry = self._old_ttl_expiry = -_NEVER
         for guard in self._guards.values():
             guard.discard_previous_term_reports()
@@ -814,6 +815,7 @@ class Grantor(PossibleHolders):
             share_seq, shares, not probe and self._is_peer_excused(keepalive.node),
             self._undisputed_seconds(keepalive.node, now) if keepalive.frozen else None,
             () if keepalive.override_age is None else self.replaceable.get(keepalive.node, ()),
+            () if keepalive.override_age is None else self.replaceable_after_crash.get(keepalive.node, ()),
         )  # fmt: skip
         guard.record_grant(grant, keepalive.boot, proof.t_q, now)
         return grant

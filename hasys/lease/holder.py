@@ -144,6 +144,7 @@ class LeaseHolder:
         self.granted_groups: frozenset[str] = frozenset()  # named by the newest grant
         self.replaceable: tuple[str, ...] = ()
         """The :attr:`Grant.replaceable` of the newest grant."""
+        self.replaceable_after_crash: tuple[str, ...] = ()
         self.is_peer_off = False
         """Whether the newest grant rests on a confirmation that the other of two nodes is off."""
         self._is_dismissed = False
@@ -476,7 +477,7 @@ class LeaseHolder:
             self.fence_budget = grant.fence_budget
         self.ttl, self._renewal_ttl = max(self.ttl, grant.ttl), min(self._seed_ttl, grant.ttl)
         self.granted_ttl, self.is_peer_off = grant.ttl, grant.is_peer_off
-        self.replaceable = grant.replaceable
+        self.replaceable, self.replaceable_after_crash = grant.replaceable, grant.replaceable_after_crash
 
     def _carry_over_to_granted_epochs(self, grant: Grant) -> list[Effect]:
         """Stop self-renewal now that a leader has answered, and move running groups to their newly granted epochs.

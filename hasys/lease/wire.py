@@ -209,6 +209,8 @@ class Grant:
     """
     replaceable: tuple[str, ...] = ()
     """The groups to fence if the agent is lost. A guard that omits ``override_age`` would refuse this field."""
+    replaceable_after_crash: tuple[str, ...] = ()
+    """Likewise, the groups to fence only if one of their programs has ended too."""
 
     @property
     def is_dismissal(self) -> bool:
@@ -399,9 +401,9 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
         ]
         shares = [[instance, to_hex(owned), to_hex(exclusive)] for instance, owned, exclusive in message.shares]
         newer: list[Any] = [True] if message.is_peer_off else []
-        if message.undisputed is not None or message.replaceable:
+        if message.undisputed is not None or message.replaceable or message.replaceable_after_crash:
             undisputed = None if message.undisputed is None else _floor_micros(message.undisputed)
-            newer = [message.is_peer_off, undisputed, message.replaceable]
+            newer = [message.is_peer_off, undisputed, message.replaceable, message.replaceable_after_crash]
         farms = [[message.share_seq, shares]] if message.share_seq or newer else []
         return _GRANT, [
             message.leader,
@@ -551,9 +553,9 @@ class _BodyDecoder(JsonDecoder):
         )  # fmt: skip
 
     def grant(self) -> Grant:
-        values = self.fixed_length_list(self.body, 12, _NO_FARMS, False, None, [])
+        values = self.fixed_length_list(self.body, 13, _NO_FARMS, False, None, [], [])
         leader, term, version, times, groups, withheld, probe, continued = values[:8]
-        farms, is_peer_off, undisputed, replaceable = values[8:]
+        farms, is_peer_off, undisputed, replaceable, after_crash = values[8:]
         share_seq, shares = self.fixed_length_list(farms, 2)
         age, ttl, keepalive, fence_budget = map(self.seconds, self.fixed_length_list(times, 4))
         return Grant(
@@ -563,4 +565,5 @@ class _BodyDecoder(JsonDecoder):
             self.number(share_seq), self.rows(shares, self.buckets, self.buckets), self.flag(is_peer_off),
             None if undisputed is None else self.seconds(undisputed),
             tuple(map(self.text, self.bounded_list(replaceable))),
+            tuple(map(self.text, self.bounded_list(after_crash))),
         )  # fmt: skip

@@ -22,7 +22,23 @@ def find_replaceable_groups(view: ClusterView) -> dict[str, tuple[str, ...]]:
     }
 
 
-def is_replaceable(group: Group, node: Node, view: ClusterView) -> bool:
+def find_groups_replaceable_after_crash(view: ClusterView) -> dict[str, tuple[str, ...]]:
+    """Return the further groups that such a guard fences if one of their programs has ended.
+
+    The node's store then hands their replica records over. That may show that the Standby is outdated, so a group that
+    still works is left alone.
+    """
+    return {
+        node: tuple(
+            name
+            for name, group in view.groups.items()
+            if name not in replaceable and is_replaceable(group, view.nodes[node], view, has_crashed=True)
+        )
+        for node, replaceable in (find_replaceable_groups(view) if view.uses_tokens else {}).items()
+    }
+
+
+def is_replaceable(group: Group, node: Node, view: ClusterView, *, has_crashed: bool = False) -> bool:
     """Return whether the group should stop on the node anyway, or another node would serve it after a fence."""
     assignment = group.assignment
     if assignment.node != node.name:
@@ -35,7 +51,7 @@ def is_replaceable(group: Group, node: Node, view: ClusterView) -> bool:
     if adoptions.is_pinned(group) or automation_policy_of(group, view) is not AutomationPolicy.AUTO:
         return False
     followers = (view.groups[name] for name in group_rules.affected_groups(group.name, view) if name in view.groups)
-    if any(_needs_agent_to_move(g, view) for g in (group, *followers) if g.assignment.node == node.name):
+    if any(_needs_agent_to_move(g, view, has_crashed) for g in (group, *followers) if g.assignment.node == node.name):
         return False
     released = {**node.seen.released, group.name: assignment.epoch}
     fenced = view.with_node(replace(node, seen=replace(node.seen, released=released)))
@@ -43,6 +59,7 @@ def is_replaceable(group: Group, node: Node, view: ClusterView) -> bool:
     return successor is not None and not node_selection.find_planned_move_problem(successor, group, fenced)
 
 
-def _needs_agent_to_move(group: Group, view: ClusterView) -> bool:
-    """Only the agent demotes a DRBD volume, or reports what its node has written without the store."""
-    return bool(group.volumes or (view.uses_tokens and replicated_data.data_of(group)))
+def _needs_agent_to_move(group: Group, view: ClusterView, has_crashed: bool) -> bool:
+    """Only the agent demotes a DRBD volume or a promotable resource. Under tokens, other data may be ahead here."""
+    data = replicated_data.data_of(group) if view.uses_tokens else []
+    return bool(group.volumes or (data and (group.promotions or not has_crashed)))

@@ -33,7 +33,8 @@ from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
 from hasys.portable import IS_WINDOWS, server
-from hasys.store import cluster_and_node_object_updates, cluster_policy, peer_replacement
+from hasys.store import cluster_and_node_object_updates, cluster_policy, peer_replacement, stand_in
+from hasys.store.cluster_policy import current_record
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
@@ -153,8 +154,16 @@ class Store:
             **({"site recovery": self._raise_if_takeover_scheduled} if can_take_over else {}),
             "liveness": self._report_readiness_and_liveness,
             **({"jobs": self._jobs.run} if self._jobs else {}),
-            **({} if self.config.me.runs_groups else {"disk": disk.run}),
+            **({"stand-in": self._stand_in_for_agent} if self.config.me.runs_groups else {"disk": disk.run}),
         }
+
+    async def _stand_in_for_agent(self) -> None:
+        def is_led_pair() -> bool:
+            record = current_record(self.machine, self.config)
+            has_tokens = record.mode.may_have_tokens and not record.excludes(self.config.name)
+            return has_tokens and self.engine.status().leader is not None
+
+        await stand_in.run_when_awaited(self.config, self.machine, is_led_pair)
 
     async def _report_readiness_and_liveness(self) -> None:
         """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""

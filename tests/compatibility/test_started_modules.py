@@ -36,6 +36,7 @@ def module_output(*argv: str) -> str:
         ("hasys.cli.tell log", "--follow"),
         ("hasys.node.diagnostics_helper", "inventory monitor log"),
         ("hasys.node.diagnostics_helper log", "--follow"),
+        ("hasys.reconciler.replicas.stand_in", "config groups"),
         ("hasys renew", ""),
         ("hasys.node.witness_job_step", "config operation"),
         ("hasys node job", "STEP ID COMMAND"),

@@ -33,6 +33,7 @@ from hasys.model.placement_records import (
     boot_hash,
 )
 from hasys.model.timing import PROFILES, Timing
+from hasys.placement.agent_loss import find_replaceable_groups
 from hasys.placement.decide import decide
 from hasys.placement.decision import DecisionStep, Event, RecordWrite
 from hasys.store.interfaces import EngineStatus, LeadershipProof
@@ -193,7 +194,8 @@ class World:
     def _step_guard(self, machine: Machine, holder: LeaseHolder) -> None:
         self._apply_effects(machine, holder, holder.expire(self.now))
         if machine.agent_gone_at is not None and self.now >= machine.agent_gone_at + self.timing.agent_grace:
-            self._apply_effects(machine, holder, holder.revoke_all_groups("the agent stayed away"))
+            for group in holder.replaceable if holder.lease_status(self.now)[0] else ():
+                self._apply_effects(machine, holder, holder.revoke_group(group, "the agent stayed away"))
         if not holder.schedule.is_due(self.now):
             return
         message = (
@@ -211,7 +213,7 @@ class World:
             networks=networks,
             disk_failed=machine.disk_full,
         )
-        keepalive, _ = holder.make_keepalive(self.now, health)
+        keepalive = holder.add_freeze_report(holder.make_keepalive(self.now, health)[0], self.now)
         if holder.instances:
             keepalive = replace(
                 keepalive, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq
@@ -359,7 +361,9 @@ class World:
         if not self.has_leader or self.now < self._next_reconcile:
             return
         for _ in range(MAX_DECISION_ROUNDS):
-            decision = decide(self.view())
+            view = self.view()
+            self._grantor.replaceable = find_replaceable_groups(view)
+            decision = decide(view)
             if not decision.changes:
                 self._next_reconcile = decision.next_check or self.now + 5
                 return

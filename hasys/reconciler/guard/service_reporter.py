@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
+from dataclasses import replace
 
 import anyio
 
@@ -31,6 +32,8 @@ class ServiceReporter:
         while True:
             has_takeovers = self._agent.policy.mode.policy in TAKEOVER_POLICIES
             report = self.build_report() if has_takeovers else ServiceReport(stopped=frozenset(self._local_stops))
+            if self._agent.policy.mode.policy:
+                report = replace(report, vital=self._list_vital_resources())
             if report != written:
                 try:
                     report.write(self._agent.config.run_dir)
@@ -55,6 +58,15 @@ class ServiceReporter:
         unreplicated = (name for name in groups if not self._may_have_replicas(name))
         return ServiceReport(
             failures, companions, frozenset(ready), frozenset(self._local_stops), frozenset(unreplicated)
+        )
+
+    def _list_vital_resources(self) -> frozenset[str]:
+        cache = self._agent.cache
+        return frozenset(
+            f"{group}/{name}"
+            for group in cache.groups
+            for name, resource in cache.resources(group).items()
+            if resource.spec.on_start_failure != pb.Continue
         )
 
     def _may_have_replicas(self, group: str) -> bool:

@@ -17,7 +17,7 @@ from hasys.config import TAKEOVER_POLICIES, NodeConfig
 from hasys.model import cluster_level, event_catalog
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import HasysError
-from hasys.placement.agent_loss import find_replaceable_groups
+from hasys.placement.agent_loss import find_groups_replaceable_after_crash, find_replaceable_groups
 from hasys.placement.decide import evaluate_placement_in_steps
 from hasys.placement.decision import Change, Decision, Event
 from hasys.placement.decision_builder import DecisionBuilder
@@ -225,6 +225,7 @@ class Controllers:
         if view is None or now < self._suspended_until:
             return _NextReconcilePass(self._suspended_until)
         self._leases.grantor.replaceable = find_replaceable_groups(view)
+        self._leases.grantor.replaceable_after_crash = find_groups_replaceable_after_crash(view)
         revision, builder = self._machine.revision, DecisionBuilder(view)
         for _ in evaluate_placement_in_steps(builder):
             await asyncio.sleep(STEP_PAUSE_SECONDS if loop.time() > now + SLOW_DECISION_SECONDS else 0)

@@ -90,6 +90,18 @@ def test_safe_replaces_the_first_server_after_a_forced_failover_and_rejects_it_l
         fail_over_in_both_directions(pair, "n2")
 
 
+def test_replaced_active_stops_although_the_ca_has_been_replaced_too() -> None:
+    with running_pair("safe", has_database=False) as pair:
+        old = pair.machines["n1"]
+        pair.lose("n1")
+        process, token = pair.start_replacement("n1", 3)
+        pair.join(pair.add_machine("new", 3), "n1", token)
+        pair.finish_replacement(process)
+        pair.check("n2", "cert", "renew", "--replace-ca", "--yes")
+        pair.wait_in_sync("n2")
+        assert_return_is_harmless(pair, old, "n2")
+
+
 def test_arbiter_replaces_both_nodes_in_turn_and_keeps_the_old_ones_off_the_disk(tmp_path: Path) -> None:
     with (
         shared_disk(tmp_path / "image") as disk,

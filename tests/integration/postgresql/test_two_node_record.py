@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import anyio
 import pytest
@@ -17,6 +18,7 @@ from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.replicas.postgresql import two_node_record_file
+from hasys.reconciler.replicas.postgresql.stand_in import answer_requests
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES, StandaloneFlag
 from hasys.v1 import api_pb2
@@ -342,3 +344,21 @@ async def test_standalone_flag_is_cleared_when_its_resource_is_deleted_and_in_ea
     for session in (1, 1, 2):
         await flag.reconcile("db", session)
     assert calls == [True, False, False]
+
+
+@pytest.mark.parametrize(("history", "owner"), [("in sync", "n2"), ("wrote alone", "n1"), ("lost its copy", "n1")])
+async def test_stand_in_hands_over_only_to_a_complete_replica(
+    agents: tuple[Agent, Agent], history: str, owner: str
+) -> None:
+    (n1, n2), store = agents, agents[0].store
+    if history != "in sync":
+        await n1.keeper.apply(Pair("", 0), 1)
+    if history == "lost its copy":
+        next(n1.directory.iterdir()).unlink()
+    store.assign("n2")
+    await n2.keeper.synchronize(request=True)
+    assert store.record.can_serve("n2")
+    config = SimpleNamespace(name="n1", data_dir=n1.directory)
+    await answer_requests(config, store, store.group, [pb.Object(postgresql=DATABASE)])
+    n1.reboot()
+    assert store.record.owner == n1.keeper.record.owner == owner

@@ -11,7 +11,7 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import group_decisions
-from hasys.placement.agent_loss import find_replaceable_groups
+from hasys.placement.agent_loss import find_groups_replaceable_after_crash, find_replaceable_groups
 from hasys.placement.decision_builder import DecisionBuilder
 from tests.support.messages import has_message
 from tests.support.placement.builders import make_node, with_changes
@@ -82,3 +82,13 @@ def test_anchor_stays_with_a_follower_that_cannot_move(partner, uses_tokens, exp
     record = ReplicaRecord(system="1", primary="n1", partner=partner)
     follower = with_changes(WEB, name="db", copies={"data": record}, rules=replace(WEB.rules, with_group="web"))
     assert find_replaceable_groups(replace(view_of(READY, WEB, follower), uses_tokens=uses_tokens))["n1"] == expected
+
+
+@pytest.mark.parametrize(
+    ("standby", "partner", "volumes", "expected"),
+    [(READY, "n2", (), ("web",)), (AWAY, "n2", (), ()), (READY, "", (), ()), (READY, "n2", ("data",), ())],
+)
+def test_data_under_tokens_is_given_up_after_a_crash_if_the_standby_can_serve(standby, partner, volumes, expected):
+    record = ReplicaRecord(system="1", primary="n1", partner=partner, owner="n1")
+    view = view_of(standby, with_changes(WEB, copies={"data": record}, volumes=frozenset(volumes)))
+    assert find_groups_replaceable_after_crash(replace(view, uses_tokens=True))["n1"] == expected

@@ -5,6 +5,7 @@ While the store has no leader, the node that wrote last decides alone. It hands 
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -12,9 +13,14 @@ import pytest
 from hasys.conversion.records import in_sync_set_message
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
+from hasys.guard.protocol import Plan
+from hasys.guard.state_file import PersistentState, StateFile
+from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, ReplicaMetadata
+from hasys.reconciler.replicas.directory.handover_markers import HandoverMarkers
 from hasys.reconciler.replicas.directory.store_requests import PEER_REPORT_SECONDS, StoreRequestHandler
+from hasys.reconciler.replicas.stand_in import hand_over
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
@@ -29,8 +35,8 @@ class HandlerHarness:
     def __init__(self, data_dir, tasks=None):
         self.has_leader, self.assigned_node, self.record, self.requests = True, "n2", DELEGATED_SET, []
         self.arbiter_result, self.arbiter_writes = True, []
-        local = SimpleNamespace(node="n1", is_two_node=True, can_take_over=False, data_dir=data_dir)
-        cache = SimpleNamespace(groups=self)
+        local = SimpleNamespace(node="n1", is_two_node=True, can_take_over=False, data_dir=data_dir, run_dir=data_dir)
+        cache = SimpleNamespace(groups=self, level=STEP_ASIDE, cluster_generation=0)
         self.context = SimpleNamespace(
             local=local,
             cache=cache,
@@ -197,3 +203,33 @@ async def test_drop_without_the_store_is_unknown_to_it_even_before_the_worker_sh
     assert not harness.handler.is_known_to_store(replace(state, copies=dropped))
     harness.record = dropped
     assert harness.handler.is_known_to_store(replace(state, copies=dropped))
+
+
+@pytest.mark.parametrize("obstacle", ["", "decided alone", "still held", "still assigned", "other generation"])
+async def test_stand_in_returns_only_a_fenced_set_that_the_store_knows(tmp_path, obstacle):
+    harness, client = HandlerHarness(tmp_path), AsyncMock()
+    begin = control_protocol.StoreRequest(1, Begin("a", "line", keeps=True), 9)
+    await harness.handler.handle(begin, None, 4)
+    harness = HandlerHarness(tmp_path)  # The agent has restarted.
+    harness.has_leader, harness.assigned_node = False, "n1" if obstacle == "still assigned" else "n2"
+    if obstacle == "decided alone":
+        assert (await harness.handler.handle(replace(begin, change=Drop(("n2",))), None, 4)).alone
+    state = PersistentState().with_plan(Plan("shop", 4, 1, ()))
+    StateFile(tmp_path).save(state.with_permitted("shop") if obstacle == "still held" else state)
+    cluster = pb.Cluster(status=pb.ClusterStatus(history=int(obstacle == "other generation")))
+    client.list.return_value = api_pb2.ListResponse(objects=[pb.Object(cluster=cluster)])
+    client.get.return_value = pb.Object(group=pb.Group(metadata={"name": "shop"}, status=harness.get("shop").status))
+
+    await hand_over(SimpleNamespace(name="n1", data_dir=tmp_path, run_dir=tmp_path), client, ["shop"])
+    assert client.change_copy_set.called == client.report.called == (not obstacle)
+    assert (await harness.handler.handle(begin, None, 4)).alone == bool(obstacle)
+
+
+@pytest.mark.parametrize("is_deciding_alone", [False, True])
+async def test_primary_from_before_an_upgrade_counts_as_reported(tmp_path, is_deciding_alone):
+    earlier, harness = HandlerHarness(tmp_path), HandlerHarness(tmp_path)
+    earlier.has_leader, harness.assigned_node = False, "n1"
+    if is_deciding_alone:  # The worker's state does not show the result yet.
+        await earlier.handler.handle(control_protocol.StoreRequest(1, Drop(("n2",)), 9), None, 4)
+    harness.handler.reconcile(State(Role.WRITING, "a", copies=DELEGATED_SET))
+    assert HandoverMarkers(tmp_path, tmp_path, "shop").is_reported(0) != is_deciding_alone

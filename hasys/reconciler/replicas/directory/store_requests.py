@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from pathlib import Path
 
 import anyio
 from anyio import to_thread
@@ -17,7 +16,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.conversion.records import in_sync_set_of, replica_metadata_of
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
-from hasys.directories.storage.local_replica import marker_file
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import (
@@ -35,8 +34,8 @@ from hasys.model.in_sync_set import (
 from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.replicas import standalone_flag
 from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.replicas.directory.handover_markers import HandoverMarkers
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
-from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -70,6 +69,7 @@ class StoreRequestHandler:
         self._group = group
         self._directories = directories
         self._is_idle = is_idle
+        self._markers = HandoverMarkers(context.local.data_dir, context.local.run_dir, group)
         self._may_have_local_changes = True
         """Whether this node may have changed the in-sync set in a way that only its replica metadata records."""
         self._is_giving_back = False
@@ -79,17 +79,9 @@ class StoreRequestHandler:
         """Whether the guard may still have the flag that this node continues without the other replica."""
         self._standalone_generation = 0
         """The generation of the in-sync set at which the flag was last set. Only a later set may clear it."""
-        self._open_requests = 0
+        self._open_requests = self._decisions_alone = 0
         self._decided_alone_from = -1
         """The generation of the set that the worker was last told to change alone, until it shows the result."""
-
-    @property
-    def _give_back_marker(self) -> Path:
-        """A file that marks that this node of a two-node cluster is returning the in-sync set to the store.
-
-        It exists from just before the set is given back until the store accepts this node as primary.
-        """
-        return marker_file(self._context.local.data_dir, self._group).with_suffix(".given")
 
     async def handle(
         self, query: control_protocol.StoreRequest, state: State | None, epoch: int
@@ -115,7 +107,7 @@ class StoreRequestHandler:
             return control_protocol.StoreReply(query.number)
         is_overridden = context.is_overridden(self._group)
         if is_overridden or (context.local.is_two_node and not context.has_leader()):
-            if isinstance(change, Begin) and not is_overridden and self._give_back_marker.exists():
+            if isinstance(change, Begin) and not is_overridden and self._markers.given.exists():
                 reason = msg(
                     "agent_directory.move_pending",
                     "the group was moving to the other node; it starts when the nodes can reach each other",
@@ -131,6 +123,8 @@ class StoreRequestHandler:
                 return control_protocol.StoreReply(query.number)
             self._may_have_local_changes = True
             if not isinstance(change, Add | Report):
+                self._markers.clear_reported()
+                self._decisions_alone += 1
                 self._decided_alone_from = query.generation
             return control_protocol.StoreReply(query.number, alone=True)
         primary_epoch = previous.epoch if previous is not None and previous.writer == context.local.node else 0
@@ -138,6 +132,7 @@ class StoreRequestHandler:
             epoch or primary_epoch if isinstance(change, Begin) else primary_epoch or epoch
         )  # A leader may have assigned a later epoch since.
         request = message_conversion.to_store_request(query, context.local.node, self._group, epoch)
+        decisions = self._decisions_alone
         try:
             response = await context.store.change_copy_set(request, message_conversion.STORE_TIMEOUT_SECONDS)
             if context.local.can_take_over and isinstance(change, Drop | Report) and not response.refused:
@@ -156,6 +151,8 @@ class StoreRequestHandler:
             return control_protocol.StoreReply(query.number)
         if isinstance(change, Begin | Report) and not response.refused:
             self._may_have_local_changes = False
+            if decisions == self._decisions_alone:  # A late response may predate a decision that was made alone.
+                self._mark_reported()
             await to_thread.run_sync(self._remove_give_back_marker)
             if isinstance(change, Begin) and not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
                 return control_protocol.StoreReply(query.number)
@@ -312,8 +309,14 @@ class StoreRequestHandler:
             self._first_refusal = epoch, anyio.current_time()
         return anyio.current_time() < self._first_refusal[1] + PEER_REPORT_SECONDS
 
+    def _mark_reported(self) -> None:
+        if self._context.cache.level >= cluster_level.STEP_ASIDE:
+            self._markers.mark_reported(self._context.cache.cluster_generation)
+        else:  # After a downgrade, no agent would clear the marker.
+            self._markers.untrack()
+
     def _remove_give_back_marker(self) -> None:
-        self._give_back_marker.unlink(missing_ok=True)
+        self._markers.given.unlink(missing_ok=True)
 
     def _record_membership_events(
         self, previous: CopySet | None, answer: control_protocol.StoreReply, state: State | None
@@ -338,9 +341,16 @@ class StoreRequestHandler:
             self._context.tasks.start_soon(self._record_peer_in_sync)
         if state is not None:
             self._update_local_in_sync_flag(state)
+            self._mark_upgraded_primary(state)
         if not self._is_giving_back and self._pending_give_back_request(state) is not None:
             self._is_giving_back = True
             self._context.tasks.start_soon(self._give_back_in_sync_set, state)
+
+    def _mark_upgraded_primary(self, state: State) -> None:
+        cache = self._context.cache
+        is_due = state.role == Role.WRITING and cache.level >= cluster_level.STEP_ASIDE and self._markers.is_untracked()
+        if is_due and state.copies == self._cached_record() and self.is_known_to_store(state):
+            self._markers.mark_reported(cache.cluster_generation)
 
     def _is_peer_back_in_sync(self, state: State | None) -> bool:
         """Return whether the primary's set has the other replica, and is newer than the last request to drop it.
@@ -385,7 +395,7 @@ class StoreRequestHandler:
             if self._context.local.can_take_over:  # Let a node that took over report first.
                 await anyio.sleep(max(0.0, 2 * PEER_REPORT_SECONDS - self._context.leader_uptime()))
             while (change := self._pending_give_back_request(state)) is not None:
-                await to_thread.run_sync(self._write_give_back_marker)
+                await to_thread.run_sync(self._markers.mark_given)
                 query = control_protocol.StoreRequest(0, change, 0)
                 request = message_conversion.to_store_request(query, self._context.local.node, self._group, 0)
                 try:
@@ -394,10 +404,6 @@ class StoreRequestHandler:
                     log.info("%s: cannot hand back the in-sync set yet: %s", self._group, e)
                 await anyio.sleep(RETRY_SECONDS)  # Wait for the change to reach the cache.
         except OSError as e:
-            log.warning("%s: %s: cannot hand back the in-sync set: %s", self._group, self._give_back_marker, e.strerror)
+            log.warning("%s: %s: cannot hand back the in-sync set: %s", self._group, self._markers.given, e.strerror)
         finally:
             self._is_giving_back = False
-
-    def _write_give_back_marker(self) -> None:
-        ensure_private_directory(self._give_back_marker.parent)
-        replace_file(self._give_back_marker, b"")
