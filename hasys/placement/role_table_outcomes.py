@@ -28,7 +28,7 @@ from hasys.placement import (
 )
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.group_phase import PhaseOverride, phase_of
+from hasys.placement.group_phase import PhaseOverride, has_stale_reports, phase_of
 from hasys.placement.node_conditions import NO_AGENT, discovery_deadline
 from hasys.placement.role_table import AutomationPolicy, GroupSituation, Outcome, automation_policy_of
 
@@ -61,8 +61,8 @@ def _stay_or_fail_back(builder: DecisionBuilder, name: str, cause: str) -> Phase
         builder.wait_start_time(group.seen.phase_since) + FORGET_FAILURES_SECONDS
     ):
         builder.set_group_record(name, replace(group.record, failures={}))
-    phase_override = _report_unavoidable_network_fault(builder, name) or _report_lost_agent(builder, name)
-    if phase_override is None:
+    phase_override = _report_unavoidable_network_fault(builder, name) or _handle_lost_agent(builder, name)
+    if phase_override is None and builder.groups[name].assignment == group.assignment:
         failback.reconcile(builder, name)
     return phase_override
 
@@ -88,21 +88,31 @@ def _report_unavoidable_network_fault(builder: DecisionBuilder, name: str) -> Ph
     return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
 
 
-def _report_lost_agent(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """Report a group that stays on a node whose agent has been absent for the grace period."""
+def _handle_lost_agent(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Report or move a group on a node whose agent has been absent for the grace period."""
     group, view = builder.groups[name], builder.view
     node = builder.nodes[group.assignment.node]
     if node.record.state is not NodeState.NOT_READY or builder.get_node_condition(node.name) != NO_AGENT:
         return None
     deadline = builder.wait_start_time(node.seen.state_since) + view.timing.agent_grace
-    if not builder.check_deadline_or_schedule(deadline) or agent_loss.is_replaceable(group, node, view):
+    if not builder.check_deadline_or_schedule(deadline):
+        return None
+    is_replaceable = agent_loss.is_replaceable(group, node, view)
+    if has_stale_reports(group, view):  # The node has rebooted, so its guard has nothing to fence.
+        cause = msg(
+            "placement.awaits_agent",
+            "the group cannot start on {node}, whose agent is not running; run 'hasys doctor' on {node}",
+            node=node.name,
+        )
+        return _fail_over(builder, name, cause) if is_replaceable and not group.owner else (Phase.STARTING, cause)
+    if is_replaceable:
         return None
     reason = msg(
         "placement.runs_without_agent",
         "the group is not monitored, because the agent of {node} is not running; run 'hasys doctor' on {node}",
         node=node.name,
     )
-    return _mark_degraded(group, reason)
+    return _mark_degraded(group, builder.view, reason)
 
 
 def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
@@ -329,18 +339,19 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
         return None
     holder = group.assignment.node
     if explanation := group_dependencies.explain_dependency_as_cause(builder, name):
-        return _mark_degraded(group, concat(cause, "; ", explanation))
+        return _mark_degraded(group, builder.view, concat(cause, "; ", explanation))
     if not builder.check_deadline_or_schedule(
         min(
             builder.wait_start_time(finding.since) + finding.grace_period
             for finding in group.monitor_failures_on(holder)
         )
     ):
-        return _mark_degraded(group, cause)
+        return _mark_degraded(group, builder.view, cause)
     node = node_selection.select_node_without_failures(group, builder.view, without=[holder])
     if node is None and group.owner:
         return _mark_degraded(
             group,
+            builder.view,
             msg(
                 "placement.instance_gets_no_clients",
                 "{cause}; the instance gets no clients while another node is serving",
@@ -350,6 +361,7 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
     if node is None:
         return _mark_degraded(
             group,
+            builder.view,
             (
                 msg("placement.no_better_node", "{cause}; no better node is available", cause=cause)
                 + node_selection.describe_unmet_preconditions(group)
@@ -366,6 +378,7 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
 def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     return _mark_degraded(
         builder.groups[name],
+        builder.view,
         msg(
             "placement.degraded_needs_switchover",
             "{cause}; {reason}; run 'hasys switchover'",
@@ -375,12 +388,12 @@ def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     )
 
 
-def _mark_degraded(group: Group, reason: str) -> PhaseOverride:
+def _mark_degraded(group: Group, view: ClusterView, reason: str) -> PhaseOverride:
     """Mark a serving group as Degraded. Any other phase that follows from its resources takes precedence."""
     phase, detail = phase_of(group, moved=False)
     return (
         (Phase.DEGRADED, concat(reason, "; ", detail) if detail else reason)
-        if phase in (Phase.RUNNING, Phase.DEGRADED)
+        if phase in (Phase.RUNNING, Phase.DEGRADED) and not has_stale_reports(group, view)
         else None
     )
 

@@ -43,6 +43,7 @@ MODE_WAIT_CODE = "placement.awaits_majority"
 RELEASE_WAIT_CODE = "placement.not_released"
 FAILED_HOLDER_CODE = "placement.token_on_failed_disk"
 NO_AGENT_CODE = "placement.runs_without_agent"
+AGENT_WAIT_CODE = "placement.awaits_agent"
 NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
 RESTORE_CODES = (NEWEST_REPLICA_CODE, "placement.restore_awaits_nodes", "placement.choice_overwrites_others")
 _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
@@ -250,6 +251,13 @@ class _Diagnosis:
             return
         if FAILED_HOLDER_CODE in _reason_codes(group):  # No move can finish until that node is powered off.
             plan.obstacles.append(_describe(group))
+        elif AGENT_WAIT_CODE in _reason_codes(group):
+            advice = msg(
+                "recover.awaits_agent",
+                "If the agent of {node} does not start, power {node} off, and run 'hasys recover' on another server",
+                node=holder.name,
+            )
+            plan.obstacles.append(_with_last_resort(advice))
         elif NO_AGENT_CODE in _reason_codes(group):
             advice = msg(
                 "recover.unmonitored",

@@ -186,6 +186,7 @@ CASES = {
         "stuck",
     ),
     "holder without an agent": (cluster("Degraded", why=reason(diagnosis.NO_AGENT_CODE)), ALL, "stuck"),
+    "booted without an agent": (cluster("Starting", why=reason(diagnosis.AGENT_WAIT_CODE)), ALL, "stuck"),
     "keep a third site": (sites(), Request(node="x1"), "stuck"),
     "idle site yields by itself": (sites(quorum=False), TO_N2, "wait"),
     "no takeover after yielding": (alone(Action.TAKE_OVER_SITE), Request(tried=[Step(Action.YIELD_SITE)]), "wait"),

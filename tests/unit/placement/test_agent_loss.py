@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import Candidate, ClusterView, Group
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Resource
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase, ResourceState
 from hasys.model.timing import PROFILES
 from hasys.placement import group_decisions
 from hasys.placement.agent_loss import find_groups_replaceable_after_crash, find_replaceable_groups
@@ -92,3 +92,16 @@ def test_data_under_tokens_is_given_up_after_a_crash_if_the_standby_can_serve(st
     record = ReplicaRecord(system="1", primary="n1", partner=partner, owner="n1")
     view = view_of(standby, with_changes(WEB, copies={"data": record}, volumes=frozenset(volumes)))
     assert find_groups_replaceable_after_crash(replace(view, uses_tokens=True))["n1"] == expected
+
+
+@pytest.mark.parametrize(("has_data", "seconds", "node"), [(False, 5, "n1"), (False, 20, "n2"), (True, 20, "n1")])
+def test_group_of_a_node_that_boots_without_an_agent_moves_or_names_the_cause(has_data, seconds, node):
+    before_boot = Resource("Application", "app", "n1", 3, ResourceState.RUNNING, version=1, boot=7)
+    copies = {"data": ReplicaRecord(system="1", primary="n1", partner="n2")} if has_data else {}
+    view = view_of(READY, with_changes(WEB, resources=(before_boot,), copies=copies), seconds_without_agent=seconds)
+    builder = DecisionBuilder(replace(view, uses_tokens=True))
+    group_decisions.reconcile(builder, "web")
+    record = builder.groups["web"].record
+    assert record.assignment.node == node
+    assert record.phase not in (Phase.RUNNING, Phase.DEGRADED)
+    assert node == "n2" or has_message(record.reason, "placement.awaits_agent") == has_data
