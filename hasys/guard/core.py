@@ -173,6 +173,8 @@ class Guard:
         dropped.
         """
         if data == self._last_datagram:
+            if remote and data:  # A hint names no sender, so that of another store equals that of the local one.
+                self._on_member_seen()
             return False  # a duplicate that arrived over another network
         deps = self.deps
 
@@ -192,8 +194,7 @@ class Guard:
         self._last_datagram = data
         if remote:
             self.takeover.on_peer_contact(self.now())
-            if self._clone_detector is not None:
-                self._clone_detector.member_seen_at = self.now()
+            self._on_member_seen()
         if (
             isinstance(message, Grant)
             and self._clone_detector is not None
@@ -207,6 +208,10 @@ class Guard:
             deps.holder.schedule.on_not_leader_reply(message, self.now())
         self.tick()
         return isinstance(message, Grant)
+
+    def _on_member_seen(self) -> None:
+        if self._clone_detector is not None:
+            self._clone_detector.member_seen_at = self.now()
 
     def health(self) -> GuardHealth:
         """Return the health report that every keep-alive carries."""

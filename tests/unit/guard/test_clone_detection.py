@@ -120,7 +120,9 @@ def test_last_node_that_reaches_a_member_awaits_a_leader_unless_it_can_probe(
     node.guard.plan(replace(PLAN, entries=(APP, replace(IP, interface=interface)) if interface else (APP,)))
     for _ in range(2 * ISOLATION_TTLS):
         last = node.sockets.sent[-1]
-        node.guard.on_datagram(encode(LeaderHint("demo", "n1", last.seq, last.nonce, ""), KEY), remote=is_remote)
+        hint = encode(LeaderHint("demo", "n1", last.seq, last.nonce, ""), KEY)
+        node.guard.on_datagram(hint)  # The local store answers first, with the same bytes.
+        node.guard.on_datagram(hint, remote=is_remote)
         node.advance_isolated(TIMING.ttl)
     assert ("web" not in node.holder.held_groups()) == waits
     assert has_message(node.guard.health().message, "guard.awaits_leader") == waits
