@@ -52,6 +52,15 @@ def test_only_the_listed_losses_excuse_an_outage(topology, earlier, latest, expe
     assert Situation(TOPOLOGIES[topology], "n1", before, after).listed_case() is expected
 
 
+@pytest.mark.parametrize(
+    ("lost", "is_cold_start", "expected"),
+    [("dr1", True, ListedCase.SITE_START), ("dr1", False, None), ("w", True, None)],
+)
+def test_unreachable_remote_site_excuses_only_a_cold_start(lost, is_cold_start, expected):
+    damage = {lost: Damage.SERVER}
+    assert Situation(TOPOLOGIES["dr-site"], "n1", damage, damage, is_cold_start).listed_case() is expected
+
+
 def test_listed_cases_are_those_of_the_guarantees():
     page = (ROOT / "docs/concepts/guarantees.md").read_text()
     section = page.partition("## Outages that need an operator")[2].partition("\n## ")[0]

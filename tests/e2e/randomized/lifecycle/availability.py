@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum, IntEnum
 from itertools import pairwise
 
-from tests.e2e.randomized.lifecycle.topologies import Topology
+from tests.e2e.randomized.lifecycle.topologies import DR_NODE, Topology
 
 DEFICIT_SECONDS = 30.0
 """The time for which the control may serve while hasys does not."""
@@ -36,6 +36,7 @@ class ListedCase(Enum):
     OUTDATED = "Only an outdated replica is left"
     SITE = "The primary site is lost"
     SITE_MAJORITY = "A primary site that has a remote site loses its majority"
+    SITE_START = "The primary site starts while the remote site is unreachable"
     SAFE = "The Active of a pair with the policy `safe` fails"
 
 
@@ -48,6 +49,7 @@ class Situation:
     """The node that served before the latest fault."""
     before: Mapping[str, Damage]
     after: Mapping[str, Damage]
+    is_cold_start: bool = False
 
     def listed_case(self) -> ListedCase | None:
         def has(name: str, damage: Damage) -> bool:
@@ -62,6 +64,8 @@ class Situation:
             return ListedCase.NO_TIEBREAKER if has(tiebreaker, Damage.VOTE) else None
         if self.topology.has_dr_site and sum(has(name, Damage.VOTE) for name in self.topology.initial_voters) > 1:
             return ListedCase.SITE_MAJORITY
+        if self.is_cold_start and has(DR_NODE, Damage.VOTE):
+            return ListedCase.SITE_START
         is_cut_off = all(has(name, Damage.VOTE) and not self.before.get(name) for name in (standby, tiebreaker))
         return ListedCase.CUT_OFF if is_cut_off else None
 
