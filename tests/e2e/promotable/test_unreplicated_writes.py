@@ -1,4 +1,4 @@
-"""Test that neither a drain nor a recovery discards writes that only the primary has."""
+"""Test that no drain, failover or recovery silently discards writes that only the primary has."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import json
 
 import pytest
 
+from hasys.config.node_yaml_parser import load
 from hasys.lab.cluster import CommandFailed
-from tests.support.messages import pattern
+from tests.support.messages import english, pattern
 from tests.support.promotable.products import MariaDB, Redis
 from tests.support.promotable.service import TIMEOUT_SECONDS, PromotableService, promotable_service
 
@@ -57,6 +58,36 @@ def test_redis_is_drained_only_without_lag_and_keeps_its_writes_after_a_recovery
         assert service.wait_settled() == "n1"
         assert_quarantined(service, "n2")
         service.assert_one_primary()
+
+
+def test_redis_keeps_its_writes_after_a_failover_and_skips_the_quarantine_only_on_request() -> None:
+    with promotable_service(Redis(syncs_each_write=True), profile="wan") as service:
+        cluster, lab = service.cluster, service.lab
+        cluster.apply(service.manifest())
+        assert service.wait_settled() == "n1"
+        cut_off_redis_replica(service, "n1")
+        cluster.machine("n1").run("redis-cli", "set", UNREPLICATED, "1")
+        lab.power_off("n1")
+        cluster.wait_running(service.group, "n2", TIMEOUT_SECONDS)
+        lab.power_on("n1")
+        assert service.wait_settled() == "n2"
+        assert "AsynchronousFailover" in cluster.hasys("events", "-o", "json")
+        assert_quarantined(service, "n1")
+
+        obstacle = load(cluster.folder / "n2/node.yaml").data_dir / "promotable/quarantine"
+        cluster.machine("n2").run("touch", str(obstacle))
+        lab.sync_disks()
+        for name in ("w", "n2"):
+            lab.power_off(name)
+        run_on(service, "n1", "recover", "--yes", "--accept-loss")
+        for name in ("w", "n2"):
+            lab.power_on(name)
+        service.until(lambda: f"'hasys recover {service.group}'" in service.resource_message(), "n2 to be held")
+        with pytest.raises(CommandFailed, match=pattern("recover.not_confirmed")):
+            cluster.hasys("recover", service.group, "--yes")
+        output = cluster.hasys("recover", service.group, "--yes", "--accept-loss", timeout=TIMEOUT_SECONDS)
+        assert output.count(english("recover.skips_quarantine", group=service.group, node="n2")) == 1
+        assert service.wait_settled() == "n1"
 
 
 def test_mariadb_is_drained_and_keeps_its_commits_after_an_accepted_loss() -> None:

@@ -245,6 +245,17 @@ async def test_primary_without_processes_is_not_released_while_it_may_be_promote
         assert (n1.is_promoted, stop_markers.has_marker(marker_of(driver))) == (way_out != "demote", False)
 
 
+async def test_possible_loss_is_announced_after_a_failover_but_not_after_a_switchover(tmp_path: Path) -> None:
+    async with start_cluster(tmp_path) as cluster:
+        n1, n2 = cluster.nodes
+        await (await n1.promote()).stop(force=False)
+        await n2.promote()
+        assert "AsynchronousFailover" not in str(cluster.events)
+        await n2.lose()
+        await n1.promote()
+        assert str(cluster.events).count("AsynchronousFailover") == 1
+
+
 async def test_fence_of_a_primary_without_processes_ends_with_its_demotion(tmp_path: Path) -> None:
     async with start_cluster(tmp_path, start_script="") as cluster:
         n1 = cluster.nodes[0]
