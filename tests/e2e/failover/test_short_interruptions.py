@@ -174,6 +174,23 @@ def test_pair_without_a_leader_serves_again_after_a_switch_reboot(site: Site) ->
 
 
 @pytest.mark.parametrize("site", ["gateway"], indirect=True)
+def test_node_that_took_over_continues_after_a_pause(site: Site) -> None:
+    site.settle()
+    for service in site.services:
+        site.cluster.hasys("switchover", service.group, "--to", "n2", timeout=WAIT_SECONDS)
+        site.cluster.wait_redundant(service.group, WAIT_SECONDS)
+    site.cluster.lab.power_off("n2")
+    site.wait_for_answers()
+    before = site.process_ids()
+    site.stun("n1")
+    site.wait_for_answers()
+    assert site.process_ids() == before
+    site.settle()
+    assert site.process_ids() == before, site.cluster.hasys("events", "--limit", "60")
+    assert not any(service.missing("n1") for service in site.services)
+
+
+@pytest.mark.parametrize("site", ["gateway"], indirect=True)
 def test_operator_can_force_a_frozen_group_whose_peer_stays_off(site: Site) -> None:
     site.settle()
     site.active.cable(False)
