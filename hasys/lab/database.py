@@ -39,10 +39,10 @@ def install(machine: Machine, *, starts: bool = True, major_version: str = "") -
 class Writer(Instrument):
     """Inserts a row every few milliseconds (:mod:`hasys.lab.writer`). A row counts as answered once it is committed."""
 
-    def __init__(self, lab: Lab, address: str, passwords: Path) -> None:
+    def __init__(self, lab: Lab, address: str, passwords: Path, *, patient: bool = False) -> None:
         self._lab, self._address, self._passwords = lab, address, passwords
         self.ask("create table t (n int primary key)")
-        super().__init__(lab.client, "hasys.lab.writer", [address, str(passwords)])
+        super().__init__(lab.client, "hasys.lab.writer", [address, str(passwords), *(["--patient"] if patient else [])])
         lab.on_close(self.close)
 
     def ask(self, statement: str) -> str:

@@ -3,7 +3,7 @@
 Twenty connections take turns. A connection that gets no response within half a second is replaced, so a recovered
 database is detected within 25 ms. Each row holds the unique number of its request in the recording.
 
-Usage: ``python -m hasys.lab.writer RECORD ADDRESS PASSWORDS``
+Usage: ``python -m hasys.lab.writer RECORD ADDRESS PASSWORDS [--patient]``
 """
 
 from __future__ import annotations
@@ -21,15 +21,17 @@ PERIOD = 0.005
 """The seconds between two rows, across all connections."""
 PATIENCE = 0.5
 """The seconds for which a connection waits for a response."""
+_PATIENT_CONNECTIONS, _PATIENT_SECONDS = 3, 5.0
+"""The values for ``--patient``. On a busy machine, twenty logins at once can make each other time out forever."""
 _CONNECTION_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
-async def write(address: str, passwords: str, recorder: Recorder) -> None:
+async def write(address: str, passwords: str, recorder: Recorder, patience: float = PATIENCE) -> None:
     """Insert rows over one connection forever, reconnecting after each failure."""
     while True:
         number = recorder.asked(time.monotonic_ns())
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(patience):
                 session = await asyncpg.connect(
                     host=address, user="postgres", database="postgres", passfile=passwords, ssl="prefer"
                 )
@@ -38,7 +40,7 @@ async def write(address: str, passwords: str, recorder: Recorder) -> None:
             continue
         try:
             while True:
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(patience):
                     await session.execute("insert into t values ($1)", number)
                 recorder.answered(number, time.monotonic_ns())
                 await asyncio.sleep(CONNECTIONS * PERIOD)
@@ -55,12 +57,14 @@ async def main() -> None:
     parser.add_argument("record", type=int, help="file descriptor to write the records to")
     parser.add_argument("address")
     parser.add_argument("passwords", help="password file in the format of ~/.pgpass; it need not exist")
+    parser.add_argument("--patient", action="store_true", help="tolerate a slow server, and measure no exact outage")
     options = parser.parse_args()
+    count, patience = (_PATIENT_CONNECTIONS, _PATIENT_SECONDS) if options.patient else (CONNECTIONS, PATIENCE)
     be_punctual(20)
     recorder = Recorder(options.record)
     async with asyncio.TaskGroup() as connections:
-        for _ in range(CONNECTIONS):
-            connections.create_task(write(options.address, options.passwords, recorder))
+        for _ in range(count):
+            connections.create_task(write(options.address, options.passwords, recorder, patience))
             await asyncio.sleep(PERIOD)
 
 

@@ -28,7 +28,7 @@ def wait_for_mode(env: ChangingCluster, text: str) -> None:
 
 def start_without(lab: Lab, voter: str) -> ChangingCluster:
     """Return a cluster that is in the last-node mode because this voter is off."""
-    env = ChangingCluster(lab, database=True, witness="w")
+    env = ChangingCluster(lab, database=True, patient_writer=True, witness="w")
     lab.power_off(voter)
     wait_for_mode(env, english("last_node.active", node=voter))
     return env

@@ -30,6 +30,7 @@ class ChangingCluster:
         lab: Lab,
         *options: str,
         database: bool = False,
+        patient_writer: bool = False,
         witness: str | None = None,
         before_start: Callable[[Cluster], None] = lambda _: None,
     ) -> None:
@@ -40,7 +41,7 @@ class ChangingCluster:
         self.cluster.wait_ready()
         self.cluster.apply(manifest(exclude=["local"]))
         self.files = DirectoryWorkload(self.cluster, lab.record.data / "answered", "safe")
-        self.writer = self._create_database() if database else None
+        self.writer = self._create_database(patient_writer) if database else None
         self.groups = ("shop", "db") if database else ("shop",)
         self.wait_in_sync()
         self.files.start_client()
@@ -48,14 +49,14 @@ class ChangingCluster:
         self.probe.wait_answer(10)
         self.watch = lab.watch([VIP, DATABASE_VIP], self.cluster.nodes)
 
-    def _create_database(self) -> Writer:
+    def _create_database(self, patient_writer: bool) -> Writer:
         self.lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
         for name in self.cluster.nodes:
             postgresql_versions.install(self.cluster.machine(name), starts=name == "n1")
         first, out = self.cluster.machine("n1"), str(self.lab.record.data / "db.yaml")
         command = self.cluster.command("new", "postgresql", "--address", f"{DATABASE_VIP}/24", "--out", out, "--apply")
         first.run("env", f"HOME={first.disk}", *command, timeout=120)
-        return Writer(self.lab, DATABASE_VIP, first.disk / ".pgpass")
+        return Writer(self.lab, DATABASE_VIP, first.disk / ".pgpass", patient=patient_writer)
 
     # ------------------------------------------------------------------ changes
     def add(self, name: str, role: str) -> None:
