@@ -62,6 +62,8 @@ class ServiceReporter:
 
     def _list_vital_resources(self) -> frozenset[str]:
         cache = self._agent.cache
+        if not cache.synced and not cache.stale:  # An agent that fails at each start must not erase the list.
+            return ServiceReport.read(self._agent.config.run_dir).vital
         return frozenset(
             f"{group}/{name}"
             for group in cache.groups

@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+from hasys.guard.service_report import ServiceReport
 from hasys.reconciler.guard.service_reporter import ServiceReporter
 from hasys.v1 import objects_pb2 as pb
 
@@ -32,3 +33,13 @@ def test_report_lists_failures_with_their_companions_and_the_groups_that_could_s
     assert report.failures == {"app": "exited", "web": "503"}
     assert report.companions == {"app": {"app", "db"}, "web": {"web"}}
     assert report.ready == specs.keys() - report.unreplicated == {"db"}
+
+
+def test_vital_resources_of_the_last_agent_count_until_the_objects_have_arrived(tmp_path):
+    resources = {"app": pb.Application(), "exporter": pb.Application(spec={"on_start_failure": "Continue"})}
+    cache = SimpleNamespace(synced=False, stale=False, groups={}, resources=lambda name: resources)
+    reporter = ServiceReporter(SimpleNamespace(cache=cache, config=SimpleNamespace(run_dir=tmp_path)), ())
+    ServiceReport(vital=frozenset({"web/old"})).write(tmp_path)
+    assert reporter._list_vital_resources() == {"web/old"}
+    cache.synced, cache.groups = True, {"web": pb.Group()}
+    assert reporter._list_vital_resources() == {"web/app"}
