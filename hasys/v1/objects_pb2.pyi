@@ -6216,7 +6216,7 @@ class Timing(_message.Message):
 
     @_builtins.property
     def agent_grace(self) -> _duration_pb2.Duration:
-        """How long a node waits for its hasys agent before it gives up the groups that another node can take."""
+        """How long a node without an agent keeps groups that can fail over."""
 
     def __init__(
         self,
