@@ -86,10 +86,10 @@ class Workload:
     def check_group(self, group: str, active: str) -> None:
         """Assert that a group accepts writes on this node, and that it has every acknowledged write."""
         self.cluster.wait_running(group, active, STEP_TIMEOUT_SECONDS)
-        acknowledged = self._wait_for_new_writes(group)
+        acknowledged = self.wait_for_new_writes(group)
         assert acknowledged - self._stored(group, active) == set(), f"{group} on {active} lost these writes"
 
-    def _wait_for_new_writes(self, group: str) -> set[int]:
+    def wait_for_new_writes(self, group: str) -> set[int]:
         before = len(self.acknowledged(group))
         until(
             lambda: len(self.acknowledged(group)) > before + 3,
