@@ -283,6 +283,30 @@ async def test_server_that_accepts_no_connections_is_restarted_despite_live_sess
     assert has_message(str(primary.exits[0]), "postgresql.connections_failing")
 
 
+@pytest.mark.deep
+async def test_hung_session_of_the_agent_does_not_hide_a_hung_standby(env: Environment) -> None:
+    primary = env.primary
+    assert primary.send_signal(0, "[local]")
+    with primary.paused("[local]"), env.sync_standby.paused():
+        await primary.query("insert into r select count(*) from r", timeout=60)
+    assert not primary.exits
+
+
+@pytest.mark.deep
+async def test_primary_whose_files_were_deleted_fails_and_the_standby_keeps_every_commit() -> None:
+    async with create_environment(2) as env:
+        first, second = env.nodes
+        await env.promote(first)
+        await second.start_standby()
+        await env.wait_for_sync_standby(first, second)
+        await first.query("create table r as select 1 as n")
+        with first.paused():
+            await anyio.run_process(["find", first.data, "-mindepth", "1", "-delete"])
+        await env.wait_until(lambda: bool(first.exits), 90)
+        await env.promote(second)
+        assert await second.rows() == [1]
+
+
 async def test_failing_archive_command_is_reported_before_the_disk_fills(env: Environment) -> None:
     primary = env.primary
     before = primary.cluster.config.read_text()
