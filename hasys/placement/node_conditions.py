@@ -39,6 +39,7 @@ class NodeCondition:
 
 
 STORE_UNREACHABLE = msg("node_condition.store_unreachable", "its store is unreachable")
+NO_KEEP_ALIVE = msg("node_condition.no_keep_alive", "no keep-alive")
 DISK_NOT_WRITABLE = msg("node_condition.disk_failed", "its disk is not writable")
 NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, msg("node_condition.not_seen_yet", "no contact yet"))
 """The condition of a node about which this leader knows nothing yet."""
@@ -131,7 +132,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
             NodeState.LOST,
             msg("node_condition.one_way", "it sends keep-alives but receives no replies")
             if cannot_receive
-            else msg("node_condition.no_keep_alive", "no keep-alive"),
+            else NO_KEEP_ALIVE,
         )
     if last_contact(node, view) is None or not seen.boot_id:
         return NOT_SEEN_YET

@@ -37,7 +37,15 @@ from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, rol
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant, explain_standby_not_ready
 from hasys.placement.maintenance import explain_maintenance
-from hasys.placement.node_conditions import DISK_NOT_WRITABLE, NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
+from hasys.placement.node_conditions import (
+    DISK_NOT_WRITABLE,
+    NO_AGENT,
+    NO_KEEP_ALIVE,
+    STORE_UNREACHABLE,
+    NodeCondition,
+    condition_of,
+    node_loss_deadline,
+)
 from hasys.store import cluster_policy, last_node
 from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
@@ -215,6 +223,13 @@ class StatusBuilder:
             message, result.message_code = concat(STORE_UNREACHABLE, ": ", certificate_error), ""
         if condition is NO_AGENT and info.seen.message:
             message = concat(message, ": ", info.seen.message)
+        if condition.reason == NO_KEEP_ALIVE and self._has_store_outlived_guard(info, view):
+            advice = msg(
+                "node_status.guard_silent",
+                "its store responds, but its guard does not; run 'hasys doctor' on {node}",
+                node=name,
+            )
+            message = concat(message, ": ", advice)
         networks = {}
         for fault in network_fault_failover.conclusive_node_faults(name, view):
             networks[fault.interface] = fault.text
@@ -246,6 +261,11 @@ class StatusBuilder:
         if info.runs_groups:
             self._add_guard_and_lease_status(result, info, facts.get(name, _NO_FACTS))
         return result
+
+    def _has_store_outlived_guard(self, node: Node, view: ClusterView) -> bool:
+        """A store still counts as responsive for a moment after its node has lost power."""
+        is_responsive = node.name in (self._name, *(self._engine.status().responsive or ()))
+        return is_responsive and view.now >= node_loss_deadline(node, view) + view.timing.leader_fallback
 
     def _member_state_without_leader(self, name: str) -> tuple[str, str]:
         """Return a member's state and message as far as they are known without a leader."""

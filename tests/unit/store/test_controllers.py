@@ -184,6 +184,19 @@ async def test_status_shows_cluster_nodes_and_groups() -> None:
 
 
 @pytest.mark.anyio
+async def test_status_tells_a_silent_guard_from_a_node_that_is_off() -> None:
+    async with running_controllers() as env:
+        await env.settle()
+        env.leases.alive, later = set(), asyncio.get_running_loop().time() + 600
+        source = StatusBuilder(
+            config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, lambda: later
+        )
+        nodes = source().nodes
+        assert {node.state for node in nodes} == {"Lost"}
+        assert [node.name for node in nodes if has_message(node.message, "node_status.guard_silent")] == ["n1"]
+
+
+@pytest.mark.anyio
 async def test_status_shows_messages_of_database_replicas() -> None:
     """The message of the serving resource comes first. The serving replica and lost nodes are left out."""
     async with running_controllers() as env:
