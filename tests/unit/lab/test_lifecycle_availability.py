@@ -53,12 +53,19 @@ def test_only_the_listed_losses_excuse_an_outage(topology, earlier, latest, expe
 
 
 @pytest.mark.parametrize(
-    ("lost", "is_cold_start", "expected"),
-    [("dr1", True, ListedCase.SITE_START), ("dr1", False, None), ("w", True, None)],
+    ("topology", "lost", "fault", "expected"),
+    [
+        ("dr-site", "dr1", "blackout", ListedCase.SITE_START),
+        ("dr-site", "dr1", "switch-reboot", None),
+        ("dr-site", "w", "blackout", None),
+        ("arbiter", "n1", "failing-guard", ListedCase.NO_GUARD),
+        ("arbiter", "n2", "failing-guard", None),
+        ("witness", "n1", "failing-guard", None),
+    ],
 )
-def test_unreachable_remote_site_excuses_only_a_cold_start(lost, is_cold_start, expected):
-    damage = {lost: Damage.SERVER}
-    assert Situation(TOPOLOGIES["dr-site"], "n1", damage, damage, is_cold_start).listed_case() is expected
+def test_some_cases_excuse_only_one_fault(topology, lost, fault, expected):
+    damage = {lost: Damage.HASYS}
+    assert Situation(TOPOLOGIES[topology], "n1", damage, damage, fault).listed_case() is expected
 
 
 def test_listed_cases_are_those_of_the_guarantees():

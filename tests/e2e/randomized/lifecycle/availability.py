@@ -37,6 +37,7 @@ class ListedCase(Enum):
     SITE = "The primary site is lost"
     SITE_MAJORITY = "A primary site that has a remote site loses its majority"
     SITE_START = "The primary site starts while the remote site is unreachable"
+    NO_GUARD = "The guard of a pair's Active fails at every start"
     SAFE = "The Active of a pair with the policy `safe` fails"
 
 
@@ -49,7 +50,8 @@ class Situation:
     """The node that served before the latest fault."""
     before: Mapping[str, Damage]
     after: Mapping[str, Damage]
-    is_cold_start: bool = False
+    fault: str = ""
+    """The name of the latest fault."""
 
     def listed_case(self) -> ListedCase | None:
         def has(name: str, damage: Damage) -> bool:
@@ -61,10 +63,12 @@ class Situation:
                 return ListedCase.SITE if self.topology.has_dr_site else None
             if not tiebreaker:
                 return ListedCase.SAFE
+            if self.fault == "failing-guard" and self.topology.device:
+                return ListedCase.NO_GUARD
             return ListedCase.NO_TIEBREAKER if has(tiebreaker, Damage.VOTE) else None
         if self.topology.has_dr_site and sum(has(name, Damage.VOTE) for name in self.topology.initial_voters) > 1:
             return ListedCase.SITE_MAJORITY
-        if self.is_cold_start and has(DR_NODE, Damage.VOTE):
+        if self.fault == "blackout" and has(DR_NODE, Damage.VOTE):
             return ListedCase.SITE_START
         is_cut_off = all(has(name, Damage.VOTE) and not self.before.get(name) for name in (standby, tiebreaker))
         return ListedCase.CUT_OFF if is_cut_off else None

@@ -103,8 +103,7 @@ class Episode:
         is_long = fault.is_gradual or (world.topology.witness and fault.damage)
         expects_failover = fault.needs_failover and names == [active] and not any(before.values())
         if down := self._compare(since, ABSENCE_SECONDS if is_long else OBSERVATION_SECONDS, expects_failover):
-            is_cold = injection.name == "blackout"
-            situations = (Situation(world.topology, holders[group], before, self._damage, is_cold) for group in down)
+            situations = (Situation(world.topology, holders[g], before, self._damage, injection.name) for g in down)
             cases = {fault.listed_case or situation.listed_case() for situation in situations}
             if None in cases or cases & fault.excluded_cases:
                 return self._report(f"{down} stayed down while the control served")
