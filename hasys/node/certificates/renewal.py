@@ -211,7 +211,8 @@ class RenewalSchedule:
                 self._attempt(config, command, is_urgent=is_urgent)
 
     def _attempt(self, config: NodeConfig, command: Sequence[str], *, is_urgent: bool) -> None:
-        if not is_urgent and not self._delay and len(read_subjects(config.ca)) > 1:
+        is_replacing = any(len(read_subjects(files.ca)) > 1 for files in member_credentials(config).values())
+        if is_replacing and not is_urgent and self._delay < REPLACEMENT_SECONDS:
             self._delay = REPLACEMENT_SECONDS
         else:
             with suppress(commands.CommandError):  # The command has logged its error.

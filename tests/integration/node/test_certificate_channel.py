@@ -472,3 +472,11 @@ def test_member_whose_clock_is_behind_gets_the_usual_lifetime(members: Members) 
     set_days_left(members.ca, 30, file := members.files("w").certificate)
     file.write_bytes(pki.to_pem(CaDirectory(members.ca).current().extend(pki.read_certificate(file), owner_time=1)))
     assert days_left(file) == 731
+
+
+def test_automatic_renewal_leaves_the_files_to_a_replacement_that_has_just_begun(members: Members) -> None:
+    new, trace = CaDirectory(members.ca).current().create_successor().issued, members.root / "renewed"
+    with (members.root / "n1/client/ca.crt").open("ab") as trusted:  # The command changes its own files first.
+        trusted.write(new.certificate_pem)
+    renewal.RenewalSchedule().run_if_due(members.configs["n1"], ["touch", str(trace)])
+    assert not trace.exists()
