@@ -187,7 +187,7 @@ PUBLIC_MESSAGES: Mapping[str, str] = {
         "policy_change.waiting_for_join", "policy_change.waiting_for_node", "policy_change.waiting_for_node_because",
         "last_node.active", "last_node.awaits_node", "last_node.disabled", "last_node.entering", "last_node.leaving",
         "last_node.needs_three_voters", "last_node.unavailable",
-        "visibility.interface_failed", "consensus.recover_advice",
+        "visibility.interface_failed", "consensus.recover_advice", "node_status.guard_silent",
     ), "node policy"),
 }  # fmt: skip
 """The codes of the messages that tell nothing about a group, each with the arguments that tell nothing either.
