@@ -191,7 +191,8 @@ class PromotableDriver(Driver):
         async with instance.control:
             previous = self._state.record.primary
             await self._state.change(self._claim, notify("pre", "promote", self._node), epoch=self._epoch)
-            if previous != self._node and shared_state.was_lost_as_primary(self._state.instance(previous)):
+            was_lost = previous != self._node and shared_state.was_lost_as_primary(self._state.instance(previous))
+            if was_lost and not service.is_semisynchronous:
                 cause = msg("promotable.may_lack_writes", "it may lack the last writes of {node}", node=previous)
                 self.context.record_event("AsynchronousFailover", cause)
             await instance.announce()
@@ -297,7 +298,7 @@ class PromotableDriver(Driver):
             state.promoted = False
             if state.primary != self._node or not self._service.local.is_running:
                 shared_state.mark_stopped(state.primary)(state)
-            if not self._service.is_semisynchronous and (lost := state.instances.get(state.primary)) is not None:
+            if (lost := state.instances.get(state.primary)) is not None:
                 lost.forever_attributes[shared_state.LOST_ATTRIBUTE] = str(lost.term)
             notify("post", "demote", state.primary)(state)
             notify("post", "stop", state.primary)(state)

@@ -29,7 +29,7 @@ OUTDATED, CURRENT, RESTARTED = (
 GIVEN_UP_ATTRIBUTE = "hasys-given-up-term"
 """The permanent node attribute with the last term in which the node was the primary, and its writes were given up."""
 LOST_ATTRIBUTE = "hasys-lost-term"
-"""The same for the last term that ended without a demotion, while its replication may have been asynchronous."""
+"""The same for the last term that ended without a demotion."""
 
 Change = Callable[[pb.Promotion], None]
 Sender = Callable[[api_pb2.ChangePromotionRequest], Awaitable[api_pb2.ChangePromotionResponse]]

@@ -28,7 +28,7 @@ from hasys.resources.ocf_promotable.commands import Mode, Response
 from hasys.resources.ocf_promotable.driver import PromotableDriver
 from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.ocf_promotable.service import NodeServices
-from hasys.resources.ocf_promotable.shared_state import GroupState
+from hasys.resources.ocf_promotable.shared_state import GroupState, was_lost_as_primary
 from hasys.util import stop_markers
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
@@ -522,6 +522,16 @@ async def test_forced_promotion_ends_the_replication_of_a_mariadb_that_was_ruled
         cluster.group = replace(cluster.group, loss_accepted_epoch=cluster.epoch + 1)
         await n2.promote()
         assert mariadb.replica["Slave_SQL_Running"] == "No"
+
+
+async def test_lost_mariadb_is_marked_for_a_copy_without_a_warning(tmp_path: Path, mariadb: MariaDB) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        await n1.lose()
+        await n2.promote()
+        assert was_lost_as_primary(n2.instance.state.instance("n1"))
+        assert "AsynchronousFailover" not in str(cluster.events)
 
 
 async def test_restarted_mariadb_is_current_only_once_it_has_caught_up(tmp_path: Path, mariadb: MariaDB) -> None:
