@@ -207,7 +207,7 @@ class WatchedCluster:
                 self.state.clear_objects()
             first = False
             self.state.supports_users = ACCESS_KIND in kinds
-            events = self.state.apply_object_changes(response.changes)
+            events = self.state.apply_object_changes(response.changes, response.resource_version)
             if any(change.type == api.WatchResponse.SYNCED for change in response.changes):
                 self._objects_loaded.set()
             self._on_change()
