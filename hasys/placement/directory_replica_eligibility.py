@@ -142,6 +142,12 @@ def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
     return ""
 
 
+def has_diverged(node: str, group: Group) -> bool:
+    """Return whether this node of a pair has been the primary without the one that the store records."""
+    replica, primary = group.directory_replicas.get(node), group.record.directories.writer
+    return bool(replica and replica.metadata and replica.metadata.has_continued_without(node, primary))
+
+
 def is_inconsistent(node: str, group: Group) -> bool:
     """Return whether a resync began on this node and has not finished, which leaves a mix of old and new files."""
     replica = group.directory_replicas.get(node)

@@ -168,9 +168,16 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _is_last_resort_data_loss_start(builder: DecisionBuilder, op: Operation) -> bool:
-    """Return whether the operation accepts data loss for a group that ``hasys start`` cannot start on any node."""
+    """Return whether the operation accepts data loss for a group that ``hasys start`` cannot start on any node.
+
+    The same applies to a node whose own writes a start elsewhere would quarantine.
+    """
+    group = builder.groups[op.group]
     is_forced = op.type is OperationType.FAILOVER and op.accept_loss
-    return is_forced and node_selection.select_node(builder.groups[op.group], builder.view) is None
+    return is_forced and (
+        directory_replica_eligibility.has_diverged(op.node, group)
+        or node_selection.select_node(group, builder.view) is None
+    )
 
 
 # ---------------------------------------------------------------- moving a group

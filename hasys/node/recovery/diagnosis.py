@@ -42,6 +42,7 @@ SITE_WAIT_CODE = "placement.remote_takeover_possible"
 MODE_WAIT_CODE = "placement.awaits_majority"
 RELEASE_WAIT_CODE = "placement.not_released"
 FAILED_HOLDER_CODE = "placement.token_on_failed_disk"
+DIVERGED_CODE = "recover.directories_diverged"
 NO_AGENT_CODE = "placement.runs_without_agent"
 AGENT_WAIT_CODE = "placement.awaits_agent"
 NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
@@ -294,6 +295,10 @@ class _Diagnosis:
         accepted = list(self._accepted(group, Action.START, Action.RETRY, Action.SWITCHOVER))
         if safe := [replace(step, node=forecast.target) for step, forecast in accepted if not forecast.loss]:
             return self._propose(*safe)  # If all have failed, the fault is in the service, and force would not help.
+        for step, forecast in accepted:
+            if any(message.code == DIVERGED_CODE for message in iter_coded_messages(forecast.loss)):
+                risk = data_loss(group.name, forecast.target, forecast.loss)
+                return self._propose(replace(step, node=forecast.target, risks=(risk,)))
         if MODE_WAIT_CODE in codes:
             self._plan.waits.append(_describe(group))
             return True

@@ -287,3 +287,15 @@ def test_new_directories_start_on_a_survivor(report, first_copy: str, is_off: bo
     view = replace(view, nodes={**view.nodes, "n2": absent}, is_only_voter=True)
     obstacle = directory_replica_eligibility.find_obstacle("n1", group, view)
     assert has_message(obstacle, code) if code else not obstacle
+
+
+@pytest.mark.parametrize(("primary_on_n2", "needs"), [("n2", True), ("n1", False)])
+def test_stopped_group_can_be_forced_onto_a_node_that_has_written_alone(primary_on_n2: str, needs: bool) -> None:
+    stored = CopySet({"n1": INCARNATIONS["n1"]}, "n1", 1, 2, 4, "line")
+    own = ReplicaMetadata(copies=CopySet({primary_on_n2: ""}, primary_on_n2, kept=True))
+    group = make_group(
+        reports={"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": DirectoryReplica(INCARNATIONS["n2"], own)},
+        record=GroupRecord(Assignment("", 2, stopped=True), directories=stored),
+    )
+    forced = Operation(name="forced", type=OperationType.FAILOVER, group="shop", node="n2")
+    assert bool(what_if.find_required_force_flag(forced, make_view(group))) == needs

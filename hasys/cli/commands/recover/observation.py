@@ -7,6 +7,7 @@ import socket
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from itertools import permutations
 from pathlib import Path
 
 from hasys.api.client import Client
@@ -18,6 +19,7 @@ from hasys.cli.output.site_takeover_forecast import forecast_takeover
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.conversion.placement_input import group_of
+from hasys.conversion.records import replica_metadata_of
 from hasys.directories.storage.local_replica import read_lag
 from hasys.guard.client import connect
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
@@ -223,10 +225,36 @@ async def fetch_forecasts(cluster: Client, status: api.StatusResponse) -> dict[S
         move = Action.START if group.stopped else Action.SWITCHOVER
         steps = [Step(Action.RETRY, group.name), Step(move, group.name)]
         steps += [Step(action, group.name, node) for action in (move, Action.FAILOVER) for node in group.nodes]
+        diverged = await _describe_divergence(cluster, status, group.name) if group.stopped else {}
         for step in steps:
             if forecast := await _fetch_forecast(cluster, step):
-                forecasts[step] = forecast
+                forecasts[step] = replace(forecast, loss=diverged.get(forecast.target, forecast.loss))
     return forecasts
+
+
+async def _describe_divergence(cluster: Client, status: api.StatusResponse, group: str) -> dict[str, str]:
+    """Return what each of two nodes lacks if both have written to the group's directories without the other.
+
+    The leader counts the replica that was reported first as complete, even if a forced failover has replaced it.
+    """
+    alive = {node.name for node in status.nodes if node.state != "Lost"}
+    replicas = {
+        node: replica_metadata_of(replica.directory.notes)
+        for resource in map(unwrap_resource, (await cluster.list(group=group)).objects)
+        if resource is not None
+        for node, replica in resource.status.copies.items()
+        if node in alive and replica.HasField("directory")
+    }
+    return {
+        node: msg(
+            "recover.directories_diverged",
+            "{node} has written alone too; to keep its files instead, run 'hasys recover {group} --to {node}'",
+            node=other,
+            group=group,
+        )
+        for node, other in permutations(replicas, 2)
+        if replicas[node].has_continued_without(node, other) and replicas[other].has_continued_without(other, node)
+    }
 
 
 async def _fetch_forecast(cluster: Client, step: Step) -> Forecast | None:
