@@ -107,15 +107,34 @@ def test_survivor_operates_its_groups_without_a_confirmation() -> None:
         pair.assert_nothing_lost("n1")
 
 
+def stop_on_n1_and_force_onto_n2(pair: Pair) -> None:
+    pair.lab.partition(["n1"], ["n2"])
+    pair.wait(lambda: not pair.status("n1")["cluster"]["quorum"], "the loss of quorum")
+    pair.wait_for_clients()
+    for group in pair.groups:
+        pair.check("n1", "stop", group)
+        pair.check("n2", "failover", group, "--force", "--accept-loss", "--to", "n2", "--yes")
+    pair.wait_for_clients()
+
+
+def test_writes_after_a_forced_failover_outlast_a_reboot_before_the_link_returns() -> None:
+    with running_pair("safe") as pair:
+        stop_on_n1_and_force_onto_n2(pair)
+        watch = pair.lab.watch([SHOP_ADDRESS], ["n1"])
+        reboot(pair, "n2")
+        pair.lab.heal()
+        pair.wait(lambda: not [*(pair.home("n1") / "n1/data/stopped").iterdir()], "the leader to take the stops over")
+        pair.check("n2", "recover", "db", "--yes")
+        pair.check("n2", "recover", "shop", "--to", "n2", "--yes", "--accept-loss")
+        pair.wait_in_sync("n2")
+        assert watch.last_answer(SHOP_ADDRESS, "n1") is None
+        assert list_quarantined_groups(pair, "n1") == {*pair.groups}
+        assert not list_quarantined_groups(pair, "n2")
+
+
 def test_forced_failover_prevails_over_a_stop_without_a_majority() -> None:
     with running_pair("safe") as pair:
-        pair.lab.partition(["n1"], ["n2"])
-        pair.wait(lambda: not pair.status("n1")["cluster"]["quorum"], "the loss of quorum")
-        pair.wait_for_clients()
-        for group in pair.groups:
-            pair.check("n1", "stop", group)
-            pair.check("n2", "failover", group, "--force", "--accept-loss", "--to", "n2", "--yes")
-        pair.wait_for_clients()
+        stop_on_n1_and_force_onto_n2(pair)
         programs = service_processes(pair.machines["n2"])
         pair.lab.heal()
         pair.wait_in_sync("n2")

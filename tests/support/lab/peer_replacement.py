@@ -49,9 +49,19 @@ class Pair:
 
     def check(self, node: str, *args: str) -> str:
         """Run hasys on a node, assert that it succeeds, and return its output."""
-        result = self.run(self.machines[node], *args)
-        assert result.status == 0, f"{result.out}{result.err}"
+        try:
+            result = self.run(self.machines[node], *args)
+        except TimeoutError as e:
+            raise TimeoutError(f"{args}: {e}{self.describe_nodes()}") from None
+        print(f"{time.strftime('%T')} {node}# hasys {' '.join(args)}")
+        assert result.status == 0, f"{result.out}{result.err}{self.describe_nodes()}"
         return result.out
+
+    def describe_nodes(self) -> str:
+        """Return the status and the log of each running node."""
+        return "".join(
+            f"\n--- {m.name}\n{self.run(m, 'status').out}{m.tail(60)}" for m in self.machines.values() if m.on
+        )
 
     def status(self, node: str) -> dict[str, Any]:
         """Return the status as a node sees it, or an empty one while its store restarts."""
@@ -64,9 +74,7 @@ class Pair:
         try:
             until(condition, WAIT_SECONDS, what)
         except TimeoutError as e:
-            running = [machine for machine in self.machines.values() if machine.on]
-            reports = (f"--- {m.name}\n{self.run(m, 'status').out}{m.tail(25)}" for m in running)
-            raise TimeoutError("\n".join([str(e), *reports])) from None
+            raise TimeoutError(f"{e}{self.describe_nodes()}") from None
 
     def wait_for_clients(self) -> None:
         """Wait until each client has had further writes acknowledged."""
