@@ -119,7 +119,8 @@ class Cluster:
             members = json.loads(self.hasys("member", "list", "-o", "json"))["members"]
         except CommandFailed:  # there is currently no quorum
             return False
-        return all(m["state"] in ("Leader", "Follower") for m in members if m["role"] != "Observer")
+        # A member of a former primary site keeps its role, and only its state shows that it has no vote.
+        return all(m["state"] in ("Leader", "Follower", "Observer") for m in members if m["role"] != "Observer")
 
     def make_leader(self, wanted: str, group: str, *, freeze: bool = False) -> None:
         """Depose leaders until ``wanted`` leads, and let the cluster settle after each election.
