@@ -49,5 +49,7 @@ def test_crashed_services_move_with_every_write(mode: str) -> None:
             crashed_at = time.monotonic()
             workload.check("n2")
             print(f"both groups serve {time.monotonic() - crashed_at:.1f} s after the crash")
+        if mode == "last-node":
+            lab.power_on("w")
         workload.settle()
         workload.check("n2")
