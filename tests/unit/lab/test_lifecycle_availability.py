@@ -61,6 +61,9 @@ def test_only_the_listed_losses_excuse_an_outage(topology, earlier, latest, expe
         ("arbiter", "n1", "failing-guard", ListedCase.NO_GUARD),
         ("arbiter", "n2", "failing-guard", None),
         ("witness", "n1", "failing-guard", None),
+        ("gateway", "n1", "blackout", ListedCase.NO_AGENT),
+        ("gateway", "n1", "failing-agent", None),
+        ("witness", "n1", "blackout", None),
     ],
 )
 def test_some_cases_excuse_only_one_fault(topology, lost, fault, expected):

@@ -38,6 +38,7 @@ class ListedCase(Enum):
     SITE_MAJORITY = "A primary site that has a remote site loses its majority"
     SITE_START = "The primary site starts while the remote site is unreachable"
     NO_GUARD = "The guard of a pair's Active fails at every start"
+    NO_AGENT = "The Active of a pair boots, and its agent cannot run"
     SAFE = "The Active of a pair with the policy `safe` fails"
 
 
@@ -65,6 +66,8 @@ class Situation:
                 return ListedCase.SAFE
             if self.fault == "failing-guard" and self.topology.device:
                 return ListedCase.NO_GUARD
+            if self.fault in ("reboot", "blackout") and self.topology.device and not has(self.active, Damage.SERVER):
+                return ListedCase.NO_AGENT
             return ListedCase.NO_TIEBREAKER if has(tiebreaker, Damage.VOTE) else None
         if self.topology.has_dr_site and sum(has(name, Damage.VOTE) for name in self.topology.initial_voters) > 1:
             return ListedCase.SITE_MAJORITY
