@@ -193,7 +193,6 @@ class Guard:
             return False
         self._last_datagram = data
         if remote:
-            self.takeover.on_peer_contact(self.now())
             self._on_member_seen()
         if (
             isinstance(message, Grant)
@@ -210,6 +209,7 @@ class Guard:
         return isinstance(message, Grant)
 
     def _on_member_seen(self) -> None:
+        self.takeover.on_peer_contact(self.now())
         if self._clone_detector is not None:
             self._clone_detector.member_seen_at = self.now()
 

@@ -140,11 +140,15 @@ def test_takeover_skips_peer_overrun_when_group_last_ran_here() -> None:
 
 
 @proves("alone-6")
-def test_reply_from_remote_store_counts_as_peer_contact(standby: TokenHarness) -> None:
+@pytest.mark.parametrize("is_local_first", [False, True])
+def test_reply_from_remote_store_counts_as_peer_contact(standby: TokenHarness, is_local_first: bool) -> None:
     for _ in range(30):
         standby.advance_isolated(ISOLATION_SECONDS / 10)
         last = standby.sockets.sent[-1]
-        standby.guard.on_datagram(encode(LeaderHint("demo", "n1", last.seq, last.nonce, ""), KEY), remote=True)
+        hint = encode(LeaderHint("demo", "n1", last.seq, last.nonce, ""), KEY)
+        if is_local_first:
+            standby.guard.on_datagram(hint)
+        standby.guard.on_datagram(hint, remote=True)
     assert not overrides(standby)
     standby.advance_isolated(ISOLATION_SECONDS + 1.0)
     assert "web" in overrides(standby)
