@@ -61,14 +61,15 @@ def test_only_the_listed_losses_excuse_an_outage(topology, earlier, latest, expe
         ("arbiter", "n1", "failing-guard", ListedCase.NO_GUARD),
         ("arbiter", "n2", "failing-guard", None),
         ("witness", "n1", "failing-guard", None),
-        ("gateway", "n1", "blackout", ListedCase.NO_AGENT),
+        ("gateway", "n1", "failing-agent blackout", ListedCase.NO_AGENT),
+        ("gateway", "n1", "failing-worker blackout", None),
         ("gateway", "n1", "failing-agent", None),
-        ("witness", "n1", "blackout", None),
+        ("witness", "n1", "failing-agent blackout", None),
     ],
 )
 def test_some_cases_excuse_only_one_fault(topology, lost, fault, expected):
     damage = {lost: Damage.HASYS}
-    assert Situation(TOPOLOGIES[topology], "n1", damage, damage, fault).listed_case() is expected
+    assert Situation(TOPOLOGIES[topology], "n1", damage, damage, tuple(fault.split())).listed_case() is expected
 
 
 def test_listed_cases_are_those_of_the_guarantees():

@@ -51,8 +51,8 @@ class Situation:
     """The node that served before the latest fault."""
     before: Mapping[str, Damage]
     after: Mapping[str, Damage]
-    fault: str = ""
-    """The name of the latest fault."""
+    faults: tuple[str, ...] = ("",)
+    """The names of the episode's faults so far."""
 
     def listed_case(self) -> ListedCase | None:
         def has(name: str, damage: Damage) -> bool:
@@ -64,14 +64,14 @@ class Situation:
                 return ListedCase.SITE if self.topology.has_dr_site else None
             if not tiebreaker:
                 return ListedCase.SAFE
-            if self.fault == "failing-guard" and self.topology.device:
+            if self.faults[-1] == "failing-guard" and self.topology.device:
                 return ListedCase.NO_GUARD
-            if self.fault in ("reboot", "blackout") and self.topology.device and not has(self.active, Damage.SERVER):
+            if self.faults in (("failing-agent", "reboot"), ("failing-agent", "blackout")) and self.topology.device:
                 return ListedCase.NO_AGENT
             return ListedCase.NO_TIEBREAKER if has(tiebreaker, Damage.VOTE) else None
         if self.topology.has_dr_site and sum(has(name, Damage.VOTE) for name in self.topology.initial_voters) > 1:
             return ListedCase.SITE_MAJORITY
-        if self.fault == "blackout" and has(DR_NODE, Damage.VOTE):
+        if self.faults[-1] == "blackout" and has(DR_NODE, Damage.VOTE):
             return ListedCase.SITE_START
         is_cut_off = all(has(name, Damage.VOTE) and not self.before.get(name) for name in (standby, tiebreaker))
         return ListedCase.CUT_OFF if is_cut_off else None

@@ -36,6 +36,7 @@ class Episode:
         self._holders: dict[str, str] = {}
         """The node that last served each group."""
         self._faults = ExitStack()
+        self._injected: tuple[str, ...] = ()
 
     def run(self) -> None:
         world, began = self._world, time.monotonic()
@@ -98,12 +99,13 @@ class Episode:
         world.log(f"  {injection} ({', '.join(names)})")
         since, pids = time.time(), self._service_pids()
         self._faults.enter_context(fault.inject(world, names))
+        self._injected += (injection.name,)
         self._damage |= {name: max(fault.damage, before.get(name, Damage.NONE)) for name in names}
         self._damage |= {name: Damage.SERVER for name in world.cluster.members if name not in world.powered()}
         is_long = fault.is_gradual or (world.topology.witness and fault.damage)
         expects_failover = fault.needs_failover and names == [active] and not any(before.values())
         if down := self._compare(since, ABSENCE_SECONDS if is_long else OBSERVATION_SECONDS, expects_failover):
-            situations = (Situation(world.topology, holders[g], before, self._damage, injection.name) for g in down)
+            situations = (Situation(world.topology, holders[g], before, self._damage, self._injected) for g in down)
             cases = {fault.listed_case or situation.listed_case() for situation in situations}
             if None in cases or cases & fault.excluded_cases:
                 return self._report(f"{down} stayed down while the control served")
