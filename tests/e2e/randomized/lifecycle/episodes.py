@@ -63,6 +63,7 @@ class Episode:
     def _check_repaired(self) -> None:
         world = self._world
         self._damage.clear()
+        world.unreadable.clear()
         if down := self._compare(time.time(), _STEADY_SECONDS):
             self._report(f"{down} stayed down after the repair")
         # The manager cannot see that writes are slow or fail inside a service that keeps running.
@@ -100,6 +101,7 @@ class Episode:
         since, pids = time.time(), self._service_pids()
         self._faults.enter_context(fault.inject(world, names))
         self._injected += (injection.name,)
+        world.unreadable.update(names if fault.damage and "disk" in injection.name else ())
         self._damage |= {name: max(fault.damage, before.get(name, Damage.NONE)) for name in names}
         self._damage |= {name: Damage.SERVER for name in world.cluster.members if name not in world.powered()}
         is_long = fault.is_gradual or (world.topology.witness and fault.damage)

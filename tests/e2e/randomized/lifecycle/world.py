@@ -71,6 +71,8 @@ class World:
     """The last wall-clock time at which every replica was known to be in sync."""
     reported_until: float = 0.0
     """The wall-clock time up to which the availability report has been checked."""
+    unreadable: set[str] = field(default_factory=set)
+    """The nodes with a fault of a disk. Like those that are off, they count with their last known quarantine."""
     unreportable: set[str] = field(default_factory=set)
     """The groups whose downtime since then the manager cannot know, for a reason that the manual gives."""
     unobserved: dict[str, float] = field(default_factory=dict)
@@ -144,7 +146,7 @@ class World:
 
     def quarantined(self, workload: Workload) -> set[int]:
         """Return the numbers that an administrator can recover with ``hasys quarantine``, on all nodes so far."""
-        for node in self.powered(workload.nodes):
+        for node in self.powered([name for name in workload.nodes if name not in self.unreadable]):
             listing = self._run(node, "quarantine", "list", "-o", "json", "--config", self.config(node))
             if listing.status:
                 raise LabError(f"hasys quarantine list on {node}: {listing.err}")
