@@ -31,6 +31,7 @@ CHOSEN = {
         "test_relay_log.py::test_standby_is_not_promoted_*",
         "test_relay_log.py::test_standby_that_has_lost_*",
         "test_relay_log.py::test_primary_without_a_standby_*",
+        "test_unreplicated_writes.py::*",
     ),
     "sdk": ("test_examples.py::*",),
     "shares": ("test_nfs.py::*", "test_smb.py::*", "test_netbios.py::test_name_follows_*"),
@@ -47,6 +48,8 @@ CHOSEN = {
 ADDED = (
     "e2e/adoption/test_keepalived_difference.py::test_same_things_run_*",
     "e2e/adoption/test_keepalived_difference.py::test_replica_that_restarts_empty_*",
+    "e2e/two_nodes/test_survivor.py::test_second_survivor_*",
+    "e2e/two_nodes/test_survivor.py::test_writes_after_a_forced_failover_*",
     "integration/postgresql/kernel/test_base_backup.py::test_a_base_backup_*",
     "integration/postgresql/kernel/test_restore.py::test_a_time_excludes_*",
     "integration/postgresql/kernel/test_restore.py::test_a_rehearsal_*",
