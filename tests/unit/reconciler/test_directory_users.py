@@ -28,6 +28,8 @@ from hasys.v1 import objects_pb2 as pb
 from tests.support.reconciler.fakes import NODE, AgentHarness, app, deleting, group, running_agent
 
 pytestmark = pytest.mark.anyio
+DIRECTORIES = {"data_dir": Path("/dev/null/data"), "run_dir": Path("/dev/null/run")}
+"""Nothing can be written there."""
 
 
 class FakeWorker:
@@ -140,7 +142,7 @@ async def test_retry_of_never_mounted_directory_leaves_other_applications_runnin
 
 
 def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: control_protocol.State) -> WorkerSupervisor:
-    local = SimpleNamespace(can_take_over=False, is_two_node=False, node=NODE)
+    local = SimpleNamespace(can_take_over=False, is_two_node=False, node=NODE, **DIRECTORIES)
     context: Any = SimpleNamespace(
         local=local, cache=ObjectCache(), has_won_takeover=lambda _: False, is_overridden=lambda _: False
     )

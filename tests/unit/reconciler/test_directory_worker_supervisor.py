@@ -21,6 +21,8 @@ from tests.proofs import proves
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.anyio, proves("D2")]
+DIRECTORIES = {"data_dir": Path("/dev/null/data"), "run_dir": Path("/dev/null/run")}
+"""Nothing can be written there."""
 
 
 class UnresponsiveWorker:
@@ -35,7 +37,9 @@ class UnresponsiveWorker:
 
 @pytest.mark.parametrize(("replicas", "is_killed"), [(1, False), (2, False), (1, True)])
 async def test_hung_worker_is_abandoned_only_if_killed_or_another_replica_exists(monkeypatch, replicas, is_killed):
-    context = SimpleNamespace(local=SimpleNamespace(can_take_over=False), base_cgroup=Cgroup(Path("unused")))
+    context = SimpleNamespace(
+        local=SimpleNamespace(can_take_over=False, **DIRECTORIES), base_cgroup=Cgroup(Path("unused"))
+    )
     supervisor = WorkerSupervisor(context, "shop")
     monkeypatch.setattr(Cgroup, "is_alive", lambda _: not is_killed)
     monkeypatch.setattr(supervisor, "directories", list)
@@ -61,7 +65,7 @@ async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatc
     reports = []
     reporter = SimpleNamespace(set_replica_status=lambda ref, status, since: reports.append(status.state))
     supervisor = WorkerSupervisor(
-        SimpleNamespace(local=SimpleNamespace(can_take_over=False), reporter=reporter), "shop"
+        SimpleNamespace(local=SimpleNamespace(can_take_over=False, **DIRECTORIES), reporter=reporter), "shop"
     )
     monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory()])
 
@@ -87,7 +91,7 @@ class SlowWorker(UnresponsiveWorker):
 async def supervisor(monkeypatch):
     """Return a supervisor that is connected to the worker of a secondary replica."""
     context = SimpleNamespace(
-        local=SimpleNamespace(can_take_over=False, is_two_node=False, node="n1"),
+        local=SimpleNamespace(can_take_over=False, is_two_node=False, node="n1", **DIRECTORIES),
         cache=SimpleNamespace(groups={}, nodes={}),
         has_won_takeover=lambda group: False,
         is_overridden=lambda group: False,
@@ -141,7 +145,7 @@ async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_
     group.status.directories.members["n2"], group.status.directories.epoch = "life", 1
     async with anyio.create_task_group() as tasks:
         context = SimpleNamespace(
-            local=SimpleNamespace(can_take_over=True, node="n2"),
+            local=SimpleNamespace(can_take_over=True, node="n2", **DIRECTORIES),
             cache=SimpleNamespace(groups={"shop": group}),
             reporter=SimpleNamespace(set_replica_status=lambda *report: reports.append(str(report))),
             tasks=tasks,
