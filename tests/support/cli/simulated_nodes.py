@@ -196,7 +196,7 @@ class SimulatedNodes:
                 server.is_active, server.is_enabled = True, json.loads(argument)["enable"]
             case ["node", "volume", "check", _]:
                 reply = {"drbd": 9, "host": node, "minors": [], "ports": [], "size": 2**30}
-            case ["node", "volume", "fill", _]:
+            case ["node", "volume", "commit", _]:
                 self.is_on_volume = True
             case ["node", "job", *_]:
                 reply = {"is": "JobReport", "exit_status": 0}
@@ -224,7 +224,7 @@ _REPLIES: dict[str, object] = {
     **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
     "service sockets": [],
     "volume used": {"bytes": 1},
-    "volume fill": {"filled": True},
+    "volume stage": True,
     "volume state": {"role": "Primary", "disk": "UpToDate", "size": 1, "peers": []},
     "volume grow": {"before": 1, "after": 2},
 }
