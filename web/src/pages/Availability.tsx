@@ -117,7 +117,7 @@ export default function Availability() {
       {data && !groups.length && <Center className="quiet">{t('availability.none')}</Center>}
       {isPending && (
         <Center>
-          <Loader aria-label={t('layout.loading')} />
+          <Loader role="img" aria-label={t('layout.loading')} />
         </Center>
       )}
       {groups.length > 0 && <p className="quiet small">{t('availability.method')}</p>}

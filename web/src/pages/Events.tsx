@@ -128,7 +128,7 @@ export default function Events() {
       )}
       {pages.isPending && (
         <Center>
-          <Loader aria-label={t('layout.loading')} />
+          <Loader role="img" aria-label={t('layout.loading')} />
         </Center>
       )}
       {pages.hasNextPage && (

@@ -61,7 +61,7 @@ export default function Moves() {
       {!moves.length && pages.isSuccess && <Center className="quiet">{t('moves.none')}</Center>}
       {pages.isPending && (
         <Center>
-          <Loader aria-label={t('layout.loading')} />
+          <Loader role="img" aria-label={t('layout.loading')} />
         </Center>
       )}
       {pages.hasNextPage && (
