@@ -36,6 +36,16 @@ class ProposalReport:
     changes: list[dict[str, object]] = field(default_factory=list)
     preparation: list[str] = field(default_factory=list)
     restart_on: str = ""
+    units: dict[str, str] = field(default_factory=dict)
+    """Why each unit belongs to the application, in start order."""
+    jobs: dict[str, str] = field(default_factory=dict)
+    """A description of each scheduled job, by the name that ``--skip`` takes."""
+    standby_steps: dict[str, list[str]] = field(default_factory=dict)
+    """The sentences that say what is done to each Standby."""
+    proof: str = ""
+    """The sentence that says how the group will be proven."""
+    effects: list[str] = field(default_factory=list)
+    """The sentences that describe the change of an existing group."""
     warnings: list[str] = field(default_factory=list)
     obstacles: list[str] = field(default_factory=list)
 
@@ -67,6 +77,11 @@ class ProposalReport:
             "changes": self.changes,
             "preparation": self.preparation,
             "restartOn": self.restart_on,
+            "units": [{"name": name, "reason": translate(reason)} for name, reason in self.units.items()],
+            "jobs": [{"name": name, "description": translate(text)} for name, text in self.jobs.items()],
+            "standbySteps": {node: list(map(translate, steps)) for node, steps in self.standby_steps.items()},
+            "proof": translate(self.proof),
+            "effects": list(map(translate, self.effects)),
             "warnings": list(map(translate, self.warnings)),
             "obstacles": list(map(translate, self.obstacles)),
             "fixes": find_fixes(self.obstacles),
