@@ -6,6 +6,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 
+BOOT_UNITS_LABEL = "boot-units"
+"""The label of a SystemdUnit that lists its :attr:`UnitProfile.boot_units`, separated by spaces."""
+_LATER = {"omit_empty": True}
+"""Marks a field that earlier versions do not have, and that is sent only if it is set."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Listener:
@@ -59,6 +64,12 @@ class Prerequisites:
     directories: tuple[str, ...] = ()
     """The directories that will be replicated, in which no other program may write outside the ``excluded`` paths."""
     excluded: tuple[str, ...] = ()
+    other_units: tuple[str, ...] = field(default=(), metadata=_LATER)
+    """The further units of an application."""
+
+    @property
+    def units(self) -> tuple[str, ...]:
+        return (self.unit, *self.other_units)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +93,41 @@ class SingleFile:
 
 
 @dataclass(frozen=True, slots=True)
+class UnitProfile:
+    """One running service of an application."""
+
+    unit: str
+    reason: str = ""
+    """Why the unit belongs to the application."""
+    after: tuple[str, ...] = ()
+    """The units of the application that must start first."""
+    listeners: tuple[Listener, ...] = ()
+    local_endpoint: str = ""
+    """The Unix socket, or the ``HOST:PORT``, at which the other units reach this one."""
+    programs: tuple[str, ...] = ()
+    """The names of its processes."""
+    sockets: tuple[str, ...] = ()
+    unsupervised_program: str = ""
+    boot_units: tuple[str, ...] = ()
+    """Those of the unit, its socket units and its wrapper units that are enabled."""
+    reports_readiness: bool = False
+    """Whether it accepts clients as soon as ``systemctl start`` returns."""
+    start_seconds: int = 90
+    stop_seconds: int = 90
+
+    @property
+    def main_listener(self) -> Listener | None:
+        """The lowest public port, preferably TCP."""
+        return min((listener for listener in self.listeners if not listener.is_loopback), default=None)
+
+
+@dataclass(frozen=True, slots=True)
 class ServiceProfile:
-    """The result of inspecting a running systemd service."""
+    """The result of inspecting a running systemd service, or an application that consists of several.
+
+    For an application, ``unit``, ``listeners`` and the other settings of a unit describe the one that clients connect
+    to. The users, paths, prerequisites and findings cover all units.
+    """
 
     unit: str
     prerequisites: Prerequisites
@@ -105,6 +149,13 @@ class ServiceProfile:
     start_seconds: int = 90
     stop_seconds: int = 90
     findings: Findings = Findings()
+    parts: tuple[UnitProfile, ...] = ()
+    """All units of an application in start order. A lone service has none."""
+
+    @property
+    def units(self) -> tuple[str, ...]:
+        """The names of all units in start order."""
+        return tuple(part.unit for part in self.parts) or (self.unit,)
 
     @property
     def directories(self) -> tuple[str, ...]:
@@ -123,6 +174,8 @@ class Takeover:
     unit: str
     sockets: tuple[str, ...] = ()
     directories: tuple[str, ...] = ()
+    boot_units: tuple[str, ...] = field(default=(), metadata=_LATER)
+    """The units that may be disabled if they would still start the service at boot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,3 +195,5 @@ class Handback:
     """The ``cluster`` of each PostgreSQL resource."""
     enable: bool = True
     """Whether the services start at boot afterwards."""
+    boot_units: Mapping[str, tuple[str, ...]] = field(default_factory=dict, metadata=_LATER)
+    """For each unit of an application, the units that were enabled before. It takes precedence over ``enable``."""

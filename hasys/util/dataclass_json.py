@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import MISSING, fields, is_dataclass
+from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints, is_typeddict
@@ -46,7 +46,7 @@ def _wire_name(cls: Any) -> str:
 
 def _to_json(value: Any) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
-        members = {f.name: _to_json(getattr(value, f.name)) for f in fields(value)}
+        members = {f.name: _to_json(getattr(value, f.name)) for f in fields(value) if not _is_omitted(value, f)}
         codes = encode_codes(
             *(text for member in members.values() for text in _strings_outside_nested_dataclasses(member))
         )
@@ -56,6 +56,11 @@ def _to_json(value: Any) -> Any:
     if isinstance(value, tuple | list):
         return [_to_json(item) for item in value]
     return value
+
+
+def _is_omitted(value: Any, field: Field[Any]) -> bool:
+    """Return whether an unused later field is left out, so that the JSON stays that of earlier versions."""
+    return "omit_empty" in field.metadata and not getattr(value, field.name)
 
 
 def _strings_outside_nested_dataclasses(member: object) -> list[str]:

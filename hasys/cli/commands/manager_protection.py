@@ -13,7 +13,8 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.protect import proposal
-from hasys.cli.commands.protect.protect import apply_or_roll_back, report_redundancy
+from hasys.cli.commands.protect.flow import report_redundancy
+from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.commands.protect.unprotect import unprotect as unprotect_command
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -10,16 +9,17 @@ from pathlib import Path
 
 from hasys.directories.storage.metadata_removal import remove_metadata
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
 from hasys.model.unit_status import UnitStatus
 from hasys.node.config_discovery import load_local_config
 from hasys.node.protection import manager_steps, takeover
+from hasys.node.protection.boot_units import POSTGRESQL_CONFIG_DIR, find_postgresql_config, restore_generated_start
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
-from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
+from hasys.resources.postgresql.atomic_file_io import read_file
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
 from hasys.resources.systemd_unit.driver import remove_drop_in
 from hasys.util import systemd
@@ -27,12 +27,7 @@ from hasys.util.waiting import wait_until
 
 RELEASE_TIMEOUT_SECONDS = 120.0
 """The time that the agent gets to release the data of a deleted group."""
-POSTGRESQL_CONFIG_DIR = Path("/etc/postgresql")
 
-_POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+)-(.+)\.service")
-_POSTFIX_UNIT = "postfix@-.service"
-_POSTFIX_GENERATOR_MASK = Path("/etc/systemd/system-generators/postfix-instance-generator")
-"""The link with which the module ``mail`` keeps Postfix from starting at boot."""
 _MODULE_SETTINGS = "conf.d/hasys-clients.conf"
 """The file that the module ``postgresql`` writes if PostgreSQL does not replicate the data itself."""
 
@@ -54,12 +49,18 @@ def hand_back(request: Handback, node: str) -> Findings:
             systemctl("disable", "--", *own_units)
     units = [status for status in map(show_unit, names) if is_holder or status["LoadState"] == "loaded"]
     for status in units:
-        _restore_boot_settings(status["Id"], enable=is_holder and request.enable)
+        _restore_boot_settings(status["Id"], request, is_holder=is_holder)
         remove_drop_in(systemd.RUNTIME_DIR / f"{status['Id']}.d")
     systemctl("daemon-reload")
-    for status in units:
-        if is_holder:
+    failures = []
+    for status in units if is_holder else ():
+        try:
             _start(status["Id"])
+        except Refused as error:  # The other units may be able to serve without this one.
+            failures.append(str(error))
+    if failures:
+        raise Refused(join_texts("\n", failures))
+    for status in units:
         _remove_takeover_files(status)  # Last, because a second run needs the record of the socket units.
     systemctl("daemon-reload")
     if MANAGER_UNIT in request.units and not is_holder:
@@ -78,26 +79,21 @@ def hand_back(request: Handback, node: str) -> Findings:
     )
 
 
-def _restore_boot_settings(unit: str, *, enable: bool) -> None:
-    """Undo the changes with which hasys and its modules keep a unit from starting at boot, if ``enable`` is set."""
-    boot_units = [unit, *takeover.read_socket_units(unit)]
-    if instance := _POSTGRESQL_UNIT.fullmatch(unit):
-        directory = POSTGRESQL_CONFIG_DIR / instance[1] / instance[2]
+def _restore_boot_settings(unit: str, request: Handback, *, is_holder: bool) -> None:
+    """Undo the changes with which hasys and its modules keep a unit from starting at boot, if this is the holder."""
+    recorded = request.boot_units.get(unit)
+    enable = is_holder and (request.enable if recorded is None else unit in recorded)
+    if directory := find_postgresql_config(unit):
         (directory / _MODULE_SETTINGS).unlink(missing_ok=True)
-        _set_start_mode(directory / "start.conf", "auto" if enable else "manual")
-        boot_units = ["postgresql.service"]
-    elif unit == _POSTFIX_UNIT:
-        if _POSTFIX_GENERATOR_MASK.is_symlink():
-            _POSTFIX_GENERATOR_MASK.unlink()
-        boot_units = ["postfix.service"]
-    if enable:
-        systemctl("enable", "--", *boot_units)
-
-
-def _set_start_mode(file: Path, mode: str) -> None:
-    before = read_file(file)
-    if (after := re.sub(r"^(auto|manual)\b", mode, before, flags=re.MULTILINE)) != before:
-        rewrite_keeping_permissions(file, after, "postgres")
+    wrapper = restore_generated_start(unit, enable=enable)
+    if recorded is not None:
+        related = {unit, *(name for key in ("PartOf", "TriggeredBy") for name in show_unit(unit).get_list(key))}
+        # Whoever may edit the label must not be able to enable other units of the machine.
+        names = [name for name in recorded if is_holder and name in related and not (wrapper and name == unit)]
+    else:
+        names = [] if not enable else [wrapper] if wrapper else [unit, *takeover.read_socket_units(unit)]
+    if names:
+        systemctl("enable", "--", *names)
 
 
 def _start(unit: str) -> None:

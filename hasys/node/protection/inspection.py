@@ -1,4 +1,4 @@
-"""Inspect a running systemd service, and describe what a group needs to protect it."""
+"""Inspect running systemd services, and describe what a group needs to protect them."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import socket
 import stat
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from fnmatch import fnmatch
-from functools import cache
 from itertools import islice
 from pathlib import Path
 
@@ -20,14 +20,24 @@ from hasys.directories.storage.standby_read_only_mount import file_system_type, 
 from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.service_protection import Account, Findings, Listener, Prerequisites, ServiceProfile, SingleFile
+from hasys.model.service_protection import (
+    Account,
+    Findings,
+    Listener,
+    Prerequisites,
+    ServiceProfile,
+    SingleFile,
+    UnitProfile,
+)
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import obstacles, processes
 from hasys.node.protection.address import list_local_addresses
+from hasys.node.protection.boot_units import find_boot_units
 from hasys.node.protection.packages import PackageDatabase, open_package_database
-from hasys.node.protection.path_selection import PathEvidence, PathSelection, PathSelector, find_paths, is_within
+from hasys.node.protection.path_selection import PathSelection, is_within, merge_selections
 from hasys.node.protection.prerequisites import fingerprint
 from hasys.node.protection.programs import show_unit
+from hasys.node.protection.service_paths import RunningService, examine_service
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
 from hasys.resources.postgresql.distribution_unit import list_server_units
 from hasys.util import systemd
@@ -43,7 +53,6 @@ _MACHINE_UNITS = (
     "serial-getty@*", "user@*", "ifup@*",
 )  # fmt: skip
 """The services that every node needs for itself."""
-_SHARED_USERS = frozenset(("root", "nobody", "daemon", "www-data", "apache", "wwwrun"))
 _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre", "fuse.glusterfs", "fuse.sshfs")
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 
@@ -113,37 +122,62 @@ def find_running_unit(status: UnitStatus) -> UnitStatus:
     return parts[0]
 
 
-def inspect_service(
-    status: UnitStatus, node: str, added: Collection[str] = (), skipped: Collection[str] = ()
-) -> ServiceProfile:
-    """Describe the running service on this machine, which is the cluster's ``node``.
+@dataclass(frozen=True, slots=True)
+class FoundUnit:
+    """A running unit, and its place in an application. :class:`UnitProfile` describes the fields."""
 
-    ``added`` and ``skipped`` are the user's corrections to the paths.
+    status: UnitStatus
+    reason: str = ""
+    after: tuple[str, ...] = ()
+    local_endpoint: str = ""
+    is_front: bool = False
+    """Whether this is the unit that the application's clients connect to."""
+
+
+def inspect_units(
+    found: Sequence[FoundUnit],
+    node: str,
+    added: Collection[str] = (),
+    skipped: Collection[str] = (),
+    replicated: Collection[str] = (),
+    *,
+    joins_group: bool = False,
+) -> ServiceProfile:
+    """Describe running units of this machine, which is the cluster's ``node``. They are given in start order.
+
+    ``added`` and ``skipped`` are the user's corrections to the paths, and ``replicated`` has the directories of other
+    groups. With ``joins_group``, even one unit is part of an application, and need not be open to the network.
     """
-    unit, packages = status["Id"], open_package_database()
-    facts = processes.inspect_processes(processes.list_unit_processes(status))
+    packages, statuses = open_package_database(), [item.status for item in found]
+    services = [examine_service(status, packages, added, skipped) for status in statuses]
+    parts = [_describe_unit(item, service) for item, service in zip(found, services, strict=True)]
+    front = next((part for item, part in zip(found, parts, strict=True) if item.is_front), parts[-1])
+    unit, is_application = front.unit, joins_group or len(parts) > 1
+    facts = processes.inspect_processes(pid for status in statuses for pid in processes.list_unit_processes(status))
     users = _find_users(facts.uids)
-    own_packages = _find_own_packages(status, facts.executables, packages)
-    selection = _select_paths(status, facts, users, own_packages, packages, added, skipped)
-    warnings = [*_drop_unsuitable_directories(selection), *_describe_side_effects(status, selection)]
+    own_packages = {name for service in services for name in service.packages}
+    selection = merge_selections(service.selection for service in services)
+    warnings = [*_drop_unsuitable_directories(selection, replicated), *_describe_side_effects(statuses, selection)]
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
     local_files = selection.files - {file.path for file in files}
     contents = [path for directory in sorted(selection.directories) for path in _list_contents(directory)]
     uids, gids = _find_owners((*contents, *selection.files))
-    sockets = _find_socket_units(status)
+    sockets = [trigger for status in statuses for trigger in find_socket_units(status)]
+    dynamic = {uid for service in services if service.status["DynamicUser"] == "yes" for uid in service.facts.uids}
     loaded = {path for path in facts.executables | facts.libraries if not is_within(path, selection.directories)}
-    listeners = processes.find_listeners(facts.sockets)
     prerequisites = Prerequisites(
         source=node,
         unit=unit,
+        other_units=tuple(part.unit for part in parts if part is not front),
         packages={name: packages.version(name) for name in sorted(own_packages)},
         libraries=tuple(
             sorted(packages.owners(filter(os.path.isfile, loaded | selection.dependencies)) - own_packages)
         ),
-        users=_find_users(uids | facts.uids) if status["DynamicUser"] != "yes" else (),
-        groups=_find_groups(gids | facts.gids) if status["DynamicUser"] != "yes" else (),
+        users=_find_users((uids | facts.uids) - dynamic),
+        groups=_find_groups((gids | facts.gids) - dynamic),
         identical_files={
-            path: fingerprint(path) for path in (*_list_custom_unit_files((status, *sockets), packages), *local_files)
+            path: fingerprint(path)
+            for path in (*_list_custom_unit_files((*statuses, *sockets), packages), *local_files)
         },
         directories=tuple(sorted(selection.directories)),
         excluded=tuple(sorted(selection.excluded)),
@@ -158,16 +192,21 @@ def inspect_service(
         for path in sorted(local_files)
     )
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
-    found = (
-        *obstacles.check_listeners(unit, listeners, selection.settings),
-        *obstacles.check_other_writers(selection.directories, selection.excluded, status),
+    problems = (
+        *(
+            line
+            for part, service in zip(parts, services, strict=True)
+            if part.main_listener or (part is front and not joins_group)
+            for line in obstacles.check_listeners(part.unit, part.listeners, service.selection.settings)
+        ),
+        *obstacles.check_other_writers(selection.directories, selection.excluded, *statuses),
         *obstacles.check_host_name(unit, contents, hosts),
     )
     return ServiceProfile(
         unit=unit,
         prerequisites=prerequisites,
         users=tuple(user.name for user in users) or ("root",),
-        listeners=listeners,
+        listeners=front.listeners,
         config_directories=tuple(sorted(selection.config_directories)),
         data_directories=tuple(sorted(selection.data_directories)),
         written_files=tuple(
@@ -175,12 +214,32 @@ def inspect_service(
         ),
         excluded=tuple(sorted(selection.excluded)),
         files=tuple(files),
-        sockets=tuple(trigger["Id"] for trigger in sockets),
-        unsupervised_program=facts.names[0] if status["MainPID"] == "0" and facts.names else "",
+        sockets=front.sockets,
+        unsupervised_program=front.unsupervised_program,
         is_enabled=systemd.control("is-enabled", "--", unit, check=False).exact_stdout.strip() != "disabled",
+        start_seconds=front.start_seconds,
+        stop_seconds=front.stop_seconds,
+        findings=Findings(problems, tuple(warnings)),
+        parts=tuple(parts) if is_application else (),
+    )
+
+
+def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
+    status, names = found.status, service.facts.names
+    sockets = tuple(trigger["Id"] for trigger in find_socket_units(status))
+    return UnitProfile(
+        unit=status["Id"],
+        reason=found.reason,
+        after=found.after,
+        listeners=processes.find_listeners(service.facts.sockets),
+        local_endpoint=found.local_endpoint,
+        programs=tuple(sorted(set(names))),
+        sockets=sockets,
+        unsupervised_program=names[0] if status["MainPID"] == "0" and names else "",
+        boot_units=find_boot_units(status),
+        reports_readiness=bool(sockets) or status["Type"] not in ("simple", "exec", "idle"),
         start_seconds=parse_timeout(status["TimeoutStartUSec"]),
         stop_seconds=parse_timeout(status["TimeoutStopUSec"]),
-        findings=Findings(found, tuple(warnings)),
     )
 
 
@@ -203,58 +262,12 @@ def parse_timeout(text: str) -> int:
     return min(seconds or MAX_TIMEOUT_SECONDS, MAX_TIMEOUT_SECONDS)
 
 
-def _find_own_packages(status: UnitStatus, executables: Iterable[str], packages: PackageDatabase) -> set[str]:
-    """Return the package of the unit and its sibling packages that have the programs. An interpreter is not one."""
-    own = packages.owners(filter(None, (status["FragmentPath"], status["SourcePath"])))
-    sources = set(map(packages.source, own))
-    name = _base_name(status["Id"])
-    return own | {item for item in packages.owners(executables) if item == name or packages.source(item) in sources}
-
-
-def _select_paths(
-    status: UnitStatus,
-    facts: processes.ProcessFacts,
-    users: Sequence[Account],
-    own_packages: Collection[str],
-    packages: PackageDatabase,
-    added: Collection[str],
-    skipped: Collection[str],
-) -> PathSelection:
-    own_users = [user for user in users if user.name not in _SHARED_USERS]
-    system_users = [user.name.removeprefix("_") for user in own_users if is_within(user.home, ("/var", "/etc", "/run"))]
-    settings = ("EnvironmentFiles", "Environment", "ReadWritePaths", "ExecStart")
-    scripts = (line for name in own_packages for line in packages.install_script(name).splitlines())
-    evidence = PathEvidence(
-        names={*map(_base_name, status.get_list("Names")), *own_packages, *system_users},
-        used=[
-            *facts.written_files,
-            *facts.working_directories,
-            *(f"/var/lib/{name.partition(':')[0]}" for name in status.get_list("StateDirectory")),
-        ],
-        declared=[
-            *(path for text in (*facts.arguments, *(status[name] for name in settings)) for path in find_paths(text)),
-            *(argument for argument in facts.arguments if argument.startswith("/")),
-            *(f"/etc/{name}" for name in status.get_list("ConfigurationDirectory")),
-        ],
-        packaged=[path for name in own_packages for path in packages.files(name) if not path.startswith("/usr/")],
-        created=[*(user.home for user in own_users), *(path for line in scripts for path in find_paths(line))],
-    )
-    sources = set(map(packages.source, own_packages))
-
-    @cache
-    def is_foreign(path: str) -> bool:
-        owners = packages.owners([path])
-        return bool(owners) and not sources & set(map(packages.source, owners))
-
-    return PathSelector(evidence, is_foreign, _home_of).select(added, skipped)
-
-
-def _drop_unsuitable_directories(selection: PathSelection) -> Iterator[str]:
+def _drop_unsuitable_directories(selection: PathSelection, replicated: Collection[str]) -> Iterator[str]:
     """Turn the directories that hasys cannot or need not replicate into dependencies, and yield a warning for each."""
     for directory in sorted(selection.directories):
         if file_system_type(directory).startswith(_NETWORK_FILE_SYSTEMS):
             reason = msg("protect.network_file_system", "it is on a network file system")
-        elif is_write_protected(directory):
+        elif is_write_protected(directory) or is_within(directory, replicated):
             reason = msg("protect.replicated_by_other_group", "another group replicates it")
         elif not (reason := check_directory(directory)):
             continue
@@ -264,7 +277,7 @@ def _drop_unsuitable_directories(selection: PathSelection) -> Iterator[str]:
         yield msg("protect.directory_not_replicated", "{path} is left out: {reason}", path=directory, reason=reason)
 
 
-def _describe_side_effects(status: UnitStatus, selection: PathSelection) -> Iterator[str]:
+def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelection) -> Iterator[str]:
     for path in sorted(selection.unreplicated):
         yield msg(
             "protect.writes_to_shared_directory",
@@ -272,14 +285,16 @@ def _describe_side_effects(status: UnitStatus, selection: PathSelection) -> Iter
             "directory of the service",
             path=path,
         )
-    related = (name for relation in ("RequiredBy", "BoundBy", "WantedBy") for name in status.get_list(relation))
-    if dependents := sorted({name for name in related if name.endswith(".service")}):
-        yield msg(
-            "protect.dependent_units",
-            "{names} can start {unit} on a node that does not run the group; disable them or add them to the group",
-            names=", ".join(dependents),
-            unit=status["Id"],
-        )
+    own = {name for status in statuses for name in (status["Id"], *status.get_list("PartOf"))}
+    for status in statuses:
+        related = (name for relation in ("RequiredBy", "BoundBy", "WantedBy") for name in status.get_list(relation))
+        if dependents := sorted({name for name in related if name.endswith(".service")} - own):
+            yield msg(
+                "protect.dependent_units",
+                "{names} can start {unit} on a node that does not run the group; disable them or add them to the group",
+                names=", ".join(dependents),
+                unit=status["Id"],
+            )
 
 
 def _read_single_file(path: str) -> SingleFile | None:
@@ -294,7 +309,7 @@ def _read_single_file(path: str) -> SingleFile | None:
     return None
 
 
-def _find_socket_units(status: UnitStatus) -> list[UnitStatus]:
+def find_socket_units(status: UnitStatus) -> list[UnitStatus]:
     """Return the socket units that currently pass their sockets to the service."""
     triggers = (show_unit(name) for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
     return [trigger for trigger in triggers if trigger.is_active and trigger["UnitFileState"] != "static"]
@@ -343,14 +358,3 @@ def _find_users(uids: Collection[int]) -> tuple[Account, ...]:
 
 def _find_groups(gids: Collection[int]) -> tuple[Account, ...]:
     return tuple(Account(entry.gr_name, entry.gr_gid) for entry in grp.getgrall() if entry.gr_gid in set(gids) - {0})
-
-
-def _home_of(user: str) -> str:
-    try:
-        return pwd.getpwnam(user).pw_dir
-    except KeyError:
-        return ""
-
-
-def _base_name(unit: str) -> str:
-    return unit.removesuffix(".service").partition("@")[0]

@@ -15,7 +15,8 @@ from hasys.node.protection.processes import list_unit_processes, list_written_fi
 
 MAX_LOCATIONS = 3
 """The number of configuration lines that a message names."""
-_LISTEN_SETTING = re.compile(r"listen|bind|addr|interface|host|services|^-l\b", re.IGNORECASE)
+_LISTEN_SETTING = re.compile(r"listen|bind|addr|interface|services|^-l\b", re.IGNORECASE)
+_HOST_SETTING = re.compile(r"host", re.IGNORECASE)
 
 
 def check_listeners(unit: str, listeners: Sequence[Listener], settings: Sequence[tuple[str, str]]) -> Iterator[str]:
@@ -47,23 +48,28 @@ def check_listeners(unit: str, listeners: Sequence[Listener], settings: Sequence
 
 def _find_settings(settings: Iterable[tuple[str, str]], hosts: Iterable[str]) -> list[str]:
     pattern = re.compile(rf"(?<![\w.])({'|'.join(map(re.escape, hosts))})(?![\w.])")
-    found = (location for location, line in settings if pattern.search(line) and _LISTEN_SETTING.search(line))
+    matches = [(location, line) for location, line in settings if pattern.search(line)]
+    # A setting such as "host" can also be that of a client, so it counts only if no other is found.
+    found = [location for location, line in matches if _LISTEN_SETTING.search(line)]
+    found = found or [
+        location for location, line in matches if _HOST_SETTING.search(line) and "/debian.cnf:" not in location
+    ]
     return list(islice(dict.fromkeys(found), MAX_LOCATIONS))
 
 
-def check_other_writers(directories: Collection[str], excluded: Collection[str], unit: UnitStatus) -> Iterator[str]:
-    """Yield an obstacle if a program outside the unit writes in a directory that is to be replicated.
+def check_other_writers(directories: Collection[str], excluded: Collection[str], *units: UnitStatus) -> Iterator[str]:
+    """Yield an obstacle if a program outside the units writes in a directory that is to be replicated.
 
     On the Active its writes would bypass the replication, and on a Standby its files would be replaced.
     """
-    for program, path in list_written_files(list_unit_processes(unit)):
+    for program, path in list_written_files([pid for unit in units for pid in list_unit_processes(unit)]):
         if is_within(path, directories) and not is_within(path, excluded):
             yield msg(
                 "protect.other_writer",
                 "{program} is not part of {unit} but writes to {path}; stop that program, or add --skip with the "
                 "directory that it uses",
                 program=program,
-                unit=unit["Id"],
+                unit=", ".join(unit["Id"] for unit in units),
                 path=path,
             )
             return

@@ -82,6 +82,37 @@ class PathSelection:
     def directories(self) -> set[str]:
         return self.config_directories | self.data_directories
 
+    def simplify(self, skipped: Collection[str] = ()) -> None:
+        """Drop the skipped paths, and every path that a selected directory contains."""
+        kept = {directory for directory in self.directories if not is_within(directory, skipped)}
+        outermost = {directory for directory in kept if not is_within(directory, kept - {directory})}
+        self.config_directories &= outermost
+        self.data_directories &= outermost
+        self.files = {path for path in self.files if not is_within(path, (*outermost, *skipped))}
+        self.excluded = {path for path in (*skipped, *self.excluded) if is_within(path, outermost)}
+        covered = (*outermost, *self.files, *skipped)
+        self.unreplicated = {path for path in self.unreplicated if not is_within(path, covered)}
+        self.dependencies = {
+            path
+            for path in self.dependencies - _SHARED_DIRECTORIES
+            if not is_within(path, (*covered, *_VOLATILE, "/var/log"))
+        }
+
+
+def merge_selections(selections: Iterable[PathSelection]) -> PathSelection:
+    """Return the paths of several services, none of which contains another."""
+    merged = PathSelection()
+    for item in selections:
+        merged.config_directories |= item.config_directories
+        merged.data_directories |= item.data_directories
+        merged.files |= item.files
+        merged.excluded |= item.excluded
+        merged.dependencies |= item.dependencies
+        merged.unreplicated |= item.unreplicated
+        merged.settings += item.settings
+    merged.simplify()
+    return merged
+
 
 def is_within(path: str, directories: Iterable[str]) -> bool:
     """Return whether the path is one of the directories or lies below one."""
@@ -135,7 +166,7 @@ class PathSelector:
         for path in self._existing(added):
             self._add(path)
         self._follow_configuration()
-        self._simplify(set(self._existing(skipped)))
+        selection.simplify(set(self._existing(skipped)))
         return selection
 
     def _conventional_paths(self) -> Iterator[str]:
@@ -233,23 +264,6 @@ class PathSelector:
                 lines = [] if b"\0" in content else content.decode(errors="replace").splitlines()
                 active = ((number, _COMMENT.sub("", line).strip()) for number, line in enumerate(lines, 1))
                 self._selection.settings += [(f"{file}:{number}", line) for number, line in active if line]
-
-    def _simplify(self, skipped: Collection[str]) -> None:
-        """Drop the skipped paths, and every path that a selected directory contains."""
-        selection = self._selection
-        kept = {directory for directory in selection.directories if not is_within(directory, skipped)}
-        outermost = {directory for directory in kept if not is_within(directory, kept - {directory})}
-        selection.config_directories &= outermost
-        selection.data_directories &= outermost
-        selection.files = {path for path in selection.files if not is_within(path, (*outermost, *skipped))}
-        selection.excluded = {path for path in skipped if is_within(path, outermost)}
-        covered = (*outermost, *selection.files, *skipped)
-        selection.unreplicated = {path for path in selection.unreplicated if not is_within(path, covered)}
-        selection.dependencies = {
-            path
-            for path in selection.dependencies - _SHARED_DIRECTORIES
-            if not is_within(path, (*covered, *_VOLATILE, "/var/log"))
-        }
 
     def _is_named_after_service(self, path: str) -> bool:
         name = PurePosixPath(path).name

@@ -68,7 +68,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
 def _check(needed: Prerequisites) -> Findings:
     unit = show_unit(needed.unit)
     findings = check_prerequisites(needed, open_package_database(), has_unit=unit["LoadState"] == "loaded")
-    writers = check_other_writers(needed.directories, needed.excluded, unit)
+    writers = check_other_writers(needed.directories, needed.excluded, *map(show_unit, needed.units))
     return replace(findings, obstacles=(*findings.obstacles, *writers))
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from hasys.model.service_protection import Takeover
 from hasys.model.unit_status import UnitStatus
+from hasys.node.protection.boot_units import disable_generated_start
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.util import systemd
 from hasys.util.files import read_or_empty
@@ -34,7 +35,12 @@ def take_over(request: Takeover) -> None:
         systemd.write_drop_in(file, text)
     sockets = [name for name in status.get_list("TriggeredBy") if name.endswith(".socket")]
     systemctl("disable", "--", request.unit, *sockets)
+    disable_generated_start(request.unit)
     systemctl("daemon-reload")
+    status = show_unit(request.unit)
+    starters = {*status.get_list("WantedBy"), *status.get_list("RequiredBy")}
+    if wrappers := sorted(starters.intersection(request.boot_units)):
+        systemctl("disable", "--", *wrappers)
     systemctl("stop", "--", *sockets, request.unit)
     for directory in request.directories:
         Path(directory).mkdir(parents=True, exist_ok=True)

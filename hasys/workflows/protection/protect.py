@@ -1,4 +1,4 @@
-"""Put a running systemd service that has no module into a new group.
+"""Put a running application, or a systemd service that has no module, into a new group.
 
 The group first has only the node on which the service runs. The other nodes are changed and added only after the
 service has answered at the virtual IP. A failed attempt therefore cannot fail over, and replaces no files elsewhere.
@@ -7,7 +7,7 @@ service has answered at the virtual IP. A failed attempt therefore cannot fail o
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -33,7 +33,7 @@ from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection, service_manifest
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
-from hasys.workflows.protection.unprotect import unprotect_group
+from hasys.workflows.protection.unprotect import read_boot_units, unprotect_group
 from hasys.workflows.tracking import track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_running
 
@@ -85,9 +85,27 @@ async def select_nodes(cluster: Client, local_node: str, requested: Sequence[str
     return nodes
 
 
-async def list_protected_units(cluster: Client) -> set[str]:
-    """Return the systemd units that groups run."""
-    return {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
+@dataclass(frozen=True, slots=True)
+class Claims:
+    """What the existing groups protect."""
+
+    units: Mapping[str, str]
+    """The group of each systemd unit, and of each PostgreSQL data directory that is not Debian's."""
+    paths: Mapping[str, str]
+    """The group of each replicated directory."""
+    level: int
+    """The cluster level."""
+
+
+async def read_claims(cluster: Client) -> Claims:
+    """Return what the existing groups protect."""
+    units = {obj.systemd_unit.spec.unit: ref_of(obj).group for obj in (await cluster.list("SystemdUnit")).objects}
+    for obj in (await cluster.list("PostgreSQL")).objects:
+        name = obj.postgresql.spec.cluster
+        units[name if name.startswith("/") else f"postgresql@{name.replace('/', '-')}.service"] = ref_of(obj).group
+    directories = (await cluster.list("ReplicatedDirectory")).objects
+    paths = {obj.replicated_directory.spec.path: ref_of(obj).group for obj in directories}
+    return Claims(units, paths, max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects))
 
 
 async def check_not_protected(cluster: Client, unit: str, group: str = "", database: str = "") -> None:
@@ -95,24 +113,14 @@ async def check_not_protected(cluster: Client, unit: str, group: str = "", datab
 
     ``database`` is the directory of the PostgreSQL server that the unit starts, if it starts one.
     """
-    owners = [
-        obj.systemd_unit.metadata.group
-        for obj in (await cluster.list("SystemdUnit")).objects
-        if obj.systemd_unit.spec.unit == unit
-    ]
-    owners += (
-        obj.postgresql.metadata.group
-        for obj in (await cluster.list("PostgreSQL")).objects
-        if unit == f"postgresql@{obj.postgresql.spec.cluster.replace('/', '-')}.service"
-        or database == obj.postgresql.spec.cluster
-    )
-    if owners:
+    units = (await read_claims(cluster)).units
+    if owner := units.get(unit) or units.get(database):
         raise Refused(
             msg(
                 "protect.already_protected",
                 "group {group} already protects {unit}; see 'hasys status {group}'",
                 unit=unit,
-                group=owners[0],
+                group=owner,
             )
         )
     if any(obj.group.metadata.name == group for obj in (await cluster.list("Group")).objects):
@@ -176,7 +184,7 @@ async def execute_protect(
     ``is_listening`` returns whether the first node serves a listener's port at an address.
     """
     profile, (source, *others) = plan.profile, plan.nodes
-    takeover = Takeover(profile.unit, profile.sockets, profile.directories)
+    names = ", ".join(profile.units)
     # With this record, 'hasys unprotect' restores the service even if this process is killed before the group exists.
     await call_step(cluster, source, service_steps.save(_initial_state(profile, plan.group)))
     command = "hasys manager protect" if profile.unit == MANAGER_UNIT else "hasys protect"
@@ -184,10 +192,8 @@ async def execute_protect(
     async with track_command(
         cluster, plan.group, command, f"hasys unprotect {plan.group}", expiry=pb.UnfinishedCommand.Never
     ):
-        on_progress(
-            msg("protect.restarting", "restarting {unit} in group {group}", unit=profile.unit, group=plan.group)
-        )
-        await call_step(cluster, source, service_steps.take_over(takeover))
+        on_progress(msg("protect.restarting", "restarting {unit} in group {group}", unit=names, group=plan.group))
+        await take_over_units(cluster, source, profile)
         await wait_until_running(cluster, await _apply(cluster, plan.trial_manifest, timeout), timeout)
         if plan.addresses is not None and profile.main_listener is not None:
             await _wait_until_listening(
@@ -196,14 +202,21 @@ async def execute_protect(
         await call_step(cluster, source, service_steps.forget(plan.group))
         for node in others:
             on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
-            await call_step(cluster, node, service_steps.take_over(takeover))
+            await take_over_units(cluster, node, profile)
         applied = await _apply(cluster, plan.manifest, timeout)
     await wait_until_running(cluster, applied, timeout)
 
 
+async def take_over_units(cluster: Client, node: str, profile: ServiceProfile) -> None:
+    """Stop and disable the units on a node, the clients before their servers."""
+    requests = [Takeover(part.unit, part.sockets, profile.directories, part.boot_units) for part in profile.parts]
+    for request in reversed(requests or [Takeover(profile.unit, profile.sockets, profile.directories)]):
+        await call_step(cluster, node, service_steps.take_over(request))
+
+
 async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeout: float) -> str:
     """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs."""
-    await wait_for_abandoned_steps(cluster, [profile.unit], timeout)
+    await wait_for_abandoned_steps(cluster, profile.units, timeout)
     with suppress(NotFound):
         return (await unprotect_group(cluster, group, timeout, enable=profile.is_enabled)).holder
     await call_step(cluster, profile.prerequisites.source, service_steps.hand_back(_initial_state(profile, group)))
@@ -213,7 +226,8 @@ async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeou
 def _initial_state(profile: ServiceProfile, group: str) -> Handback:
     """Return the handback that restores a service whose group was never created."""
     source = profile.prerequisites.source
-    return Handback(group, source, (source,), (profile.unit,), enable=profile.is_enabled)
+    boot_units = {part.unit: part.boot_units for part in profile.parts}
+    return Handback(group, source, (source,), profile.units, enable=profile.is_enabled, boot_units=boot_units)
 
 
 async def wait_for_redundancy(cluster: Client, group: str) -> str:
@@ -237,7 +251,8 @@ async def take_over_on(cluster: Client, node: str, group: str) -> None:
     for obj in (await cluster.list("SystemdUnit", group)).objects:
         unit = obj.systemd_unit.spec.unit
         sockets = await call_step(cluster, peer, service_steps.sockets(unit)) if peer else []
-        await call_step(cluster, node, service_steps.take_over(Takeover(unit, tuple(sockets), tuple(paths))))
+        request = Takeover(unit, tuple(sockets), tuple(paths), read_boot_units([obj]).get(unit, ()))
+        await call_step(cluster, node, service_steps.take_over(request))
 
 
 async def _apply(cluster: Client, manifest: str, timeout: float) -> list[Ref]:

@@ -1,4 +1,4 @@
-"""Render the manifest of a group for a service that has no module."""
+"""Render the manifest of a group for an application, or for a service that has no module."""
 
 from __future__ import annotations
 
@@ -9,13 +9,16 @@ from typing import Any
 
 import yaml
 
-from hasys.model.service_protection import ServiceProfile
+from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
+from hasys.workflows.protection.unit_checks import choose_check
 
 DEFAULT_TIMEOUT_SECONDS = 90
 """The default start and stop timeout of a SystemdUnit."""
 STOP_MARGIN_SECONDS = 30
 """The time that the group's other resources get to stop after the service."""
+MAX_GROUP_STOP_SECONDS = 3600
+MAX_NAME_LENGTH = 63
 
 _ROUTE_REPLIES = """\
 address=$0 table=$1; shift
@@ -46,7 +49,8 @@ def default_group_name(unit: str) -> str:
 
 
 def udp_ports_without_reply_address(profile: ServiceProfile) -> list[int]:
-    return sorted({listener.port for listener in profile.listeners if listener.replies_from_own_address})
+    listeners = (*profile.listeners, *(listener for part in profile.parts for listener in part.listeners))
+    return sorted({listener.port for listener in listeners if listener.replies_from_own_address})
 
 
 def can_route_replies(addresses: GroupAddresses) -> bool:
@@ -63,24 +67,14 @@ def render_manifest(
     both_may_write: bool = False,
 ) -> str:
     """Return the manifest. The first of the ``nodes`` has the service's data."""
-    stop_seconds = max(profile.stop_seconds, DEFAULT_TIMEOUT_SECONDS)
     group_spec = {
         "nodes": [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)],
-        "failover": {"stopTimeout": f"{stop_seconds + STOP_MARGIN_SECONDS}s"},
+        "failover": {"stopTimeout": f"{_group_stop_seconds(profile)}s"},
     }
     members = [*_storage(profile, group, nodes[0], both_may_write)]
     if addresses is not None:
         members += _network(profile, group, nodes, addresses)
-    service: dict[str, Any] = {"unit": profile.unit, "after": [name for _, name, _ in members]}
-    for field, seconds in (("startTimeout", profile.start_seconds), ("stopTimeout", profile.stop_seconds)):
-        if seconds > DEFAULT_TIMEOUT_SECONDS:
-            service[field] = f"{seconds}s"
-    members.append(("SystemdUnit", f"{group}-service", service))
-    if check := _health_check(profile):
-        # The delays leave time for a service that opens its port only after it has loaded its data.
-        restart = {"resource": f"{group}-service", "startTime": "60s"}
-        schedule = {"interval": "10s", "startDelay": "60s", "action": "Restart", "restart": restart}
-        members.append(("Monitor", f"{group}-answers", check | schedule))
+    members += [*(_application if profile.parts else _lone_service)(profile, group, members)]
     if any(kind == "Command" for kind, _, _ in members) and addresses is not None:
         # hasys restores a virtual IP that was removed, but the routes were removed with it.
         command = ["sh", "-c", _CHECK_ROUTES, str(addresses.address.ip), _routing_table(addresses)]
@@ -89,7 +83,7 @@ def render_manifest(
     documents = [
         {"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": group}, "spec": group_spec},
         *(
-            {"apiVersion": "hasys/v1", "kind": kind, "metadata": {"name": name, "group": group}, "spec": spec}
+            {"apiVersion": "hasys/v1", "kind": kind, "metadata": _metadata(profile, group, name, spec), "spec": spec}
             for kind, name, spec in members
         ),
     ]
@@ -98,6 +92,65 @@ def render_manifest(
 
 _Member = tuple[str, str, dict[str, Any]]
 """The kind, name and spec of a resource or monitor."""
+
+
+def _metadata(profile: ServiceProfile, group: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:
+    part = next((part for part in profile.parts if part.unit == spec.get("unit")), None)
+    labels = {BOOT_UNITS_LABEL: " ".join(part.boot_units)} if part else {}
+    return {"name": name, "group": group, **({"labels": labels} if labels else {})}
+
+
+def _group_stop_seconds(profile: ServiceProfile) -> int:
+    """Return the time that the longest chain of units may need to stop."""
+    chains: dict[str, int] = {}
+    for part in profile.parts or (UnitProfile(profile.unit, stop_seconds=profile.stop_seconds),):
+        earlier = max((chains[unit] for unit in part.after), default=0)
+        chains[part.unit] = earlier + max(part.stop_seconds, DEFAULT_TIMEOUT_SECONDS)
+    return min(max(chains.values()) + STOP_MARGIN_SECONDS, MAX_GROUP_STOP_SECONDS)
+
+
+def _lone_service(profile: ServiceProfile, group: str, earlier: Sequence[_Member]) -> Iterator[_Member]:
+    yield "SystemdUnit", f"{group}-service", _unit_spec(profile, [name for _, name, _ in earlier])
+    if check := _health_check(profile):
+        yield "Monitor", f"{group}-answers", check | _restart_action(f"{group}-service")
+
+
+def _application(profile: ServiceProfile, group: str, earlier: Sequence[_Member]) -> Iterator[_Member]:
+    """Yield the units and their monitors. Each unit waits for all files, because the units share them."""
+    taken = {f"{group}-routes", *(name for _, name, _ in earlier)}
+    has_address = any(kind == "VirtualIP" for kind, _, _ in earlier)
+    names: dict[str, str] = {}
+    for part in profile.parts:
+        name = names[part.unit] = _claim_name(f"{group}-{default_group_name(part.unit)}", taken)
+        after = [item for kind, item, _ in earlier if part.main_listener or kind not in ("VirtualIP", "Command")]
+        spec = _unit_spec(part, [*after, *(names[unit] for unit in part.after)])
+        if part.reports_readiness:  # The default would delay each link of the chain by a second.
+            spec["restart"] = {"startTime": "0s"}
+        yield "SystemdUnit", name, spec
+        if check := choose_check(part, has_address=has_address, is_front=part.unit == profile.unit):
+            yield "Monitor", _claim_name(f"{name}-answers", taken), check | _restart_action(name)
+
+
+def _claim_name(wanted: str, taken: set[str]) -> str:
+    """Return a valid name that is not ``taken``, and add it to that set."""
+    stem = wanted[: MAX_NAME_LENGTH - len("-999")].rstrip("-")
+    name = next(name for number in range(1, len(taken) + 2) if (name := _numbered(stem, number)) not in taken)
+    taken.add(name)
+    return name
+
+
+def _unit_spec(service: ServiceProfile | UnitProfile, after: list[str]) -> dict[str, Any]:
+    spec: dict[str, Any] = {"unit": service.unit, "after": after}
+    for field, seconds in (("startTimeout", service.start_seconds), ("stopTimeout", service.stop_seconds)):
+        if seconds > DEFAULT_TIMEOUT_SECONDS:
+            spec[field] = f"{seconds}s"
+    return spec
+
+
+def _restart_action(resource: str) -> dict[str, Any]:
+    # The delays leave time for a service that opens its port only after it has loaded its data.
+    restart = {"resource": resource, "startTime": "60s"}
+    return {"interval": "10s", "startDelay": "60s", "action": "Restart", "restart": restart}
 
 
 def _storage(profile: ServiceProfile, group: str, source: str, both_may_write: bool) -> Iterator[_Member]:

@@ -19,7 +19,7 @@ from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.conversion.placement_input import group_of
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.service_protection import Handback
+from hasys.model.service_protection import BOOT_UNITS_LABEL, Handback
 from hasys.placement.replicated_data import data_of, records_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import rollback
@@ -182,6 +182,7 @@ def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPl
         units=tuple(obj.systemd_unit.spec.unit for obj in resources if obj.HasField("systemd_unit")),
         directories=tuple(o.replicated_directory.spec.path for o in resources if o.HasField("replicated_directory")),
         databases=tuple(obj.postgresql.spec.cluster for obj in resources if obj.HasField("postgresql")),
+        boot_units=read_boot_units(resources),
     )
     if any(obj.HasField("shared_disk") or obj.HasField("replicated_volume") for obj in resources):
         problem = msg(
@@ -202,6 +203,15 @@ def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPl
         ],
         has_backups=any(obj.postgresql.spec.HasField("backup") for obj in resources),
     )
+
+
+def read_boot_units(objects: Sequence[pb.Object]) -> dict[str, tuple[str, ...]]:
+    """Return, for each unit of an application, the units that were enabled before it was protected."""
+    return {
+        unit.spec.unit: tuple(unit.metadata.labels[BOOT_UNITS_LABEL].split())
+        for unit in (obj.systemd_unit for obj in objects)
+        if BOOT_UNITS_LABEL in unit.metadata.labels
+    }
 
 
 def _disk_commands(handback: Handback, resources: Sequence[pb.Object]) -> Iterator[str]:

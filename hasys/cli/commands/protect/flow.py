@@ -1,0 +1,177 @@
+"""The steps of ``hasys protect`` for a new group: plan, check, confirm, apply and report."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.commands.module.sources import localized
+from hasys.cli.commands.new.display_name_option import with_display_name
+from hasys.cli.commands.protect import proposal
+from hasys.cli.commands.protect.request import Request
+from hasys.cli.commands.protect.rollback import apply_or_roll_back
+from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import echo, warn
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
+from hasys.model.service_protection import Findings, ServiceProfile
+from hasys.modules import templates
+from hasys.modules.definition import Module
+from hasys.node.protection import inspection
+from hasys.util.files import create_and_sync_file
+from hasys.workflows.installation import modules
+from hasys.workflows.protection import protect as workflow
+from hasys.workflows.protection import service_manifest
+
+
+def protect_without_module(request: Request) -> None:
+    """Build the group from the inspection."""
+    profile = request.profile
+    plan = run_with_client(
+        lambda cluster: workflow.plan_protect(
+            cluster, profile, request.group, request.nodes, request.address, request.site_addresses
+        )
+    )
+    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
+    objects = workflow.load_manifest(plan.manifest).objects
+    request.report.propose(plan.manifest, objects)
+    proposal.print_group(request.group, objects)
+    if not profile.data_directories:
+        request.report.warn(
+            msg("protect.no_data", "no data directory was found; data that is only in memory is lost at each move")
+        )
+    if plan.addresses is not None:
+        plan.addresses.report_site_address_hints(echo)
+        ports = service_manifest.udp_ports_without_reply_address(profile)
+        if ports and not service_manifest.can_route_replies(plan.addresses):
+            request.report.warn(
+                msg(
+                    "protect.udp_reply_address",
+                    "replies from UDP port {port} may not come from the virtual IP; configure the service to listen "
+                    "on that address",
+                    port=ports[0],
+                )
+            )
+    _check_findings(request, profile)
+    if _is_confirmed(request, plan.manifest):
+        apply_or_roll_back(
+            profile,
+            request.group,
+            request.timeout,
+            lambda: run_with_client(
+                lambda cluster: workflow.execute_protect(
+                    cluster, plan, request.timeout, inspection.is_listening, print_message
+                )
+            ),
+        )
+        _report_result(request)
+
+
+def protect_with_module(request: Request, definition: Module, values: dict[str, str]) -> None:
+    """Build the group of a lone service from its module."""
+    profile, group = request.profile, request.group
+    needed = profile.prerequisites
+    unit_files = {path: value for path, value in needed.identical_files.items() if "/systemd/" in path}
+    needed, findings = replace(needed, identical_files=unit_files), Findings(profile.findings.obstacles)
+    if values.get("data") == "copies":  # PostgreSQL replicates by itself, and hasys sets its listen_addresses.
+        note = msg(
+            "protect.postgresql_shared_configuration",
+            "the other nodes get this postgresql.conf and pg_hba.conf; their own go to the quarantine if they differ",
+        )
+        needed, findings = replace(needed, users=(), groups=()), Findings(warnings=(note,))
+    _check_findings(request, replace(profile, prerequisites=needed, findings=findings))
+    plan = run_with_client(
+        lambda cluster: modules.plan_install(
+            cluster, definition, group, request.nodes, values, site_addresses=request.site_addresses,
+            on_progress=print_message,
+        )
+    )  # fmt: skip
+    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
+    plan = replace(plan, command="hasys protect", display_name=request.display_name)
+    manifests = modules.load_manifest(definition, plan.manifest)
+    request.report.propose(plan.manifest, manifests.objects, plan.values)
+    run_with_client(lambda cluster: workflow.check_manifests(cluster, manifests))
+    proposal.print_group(group, manifests.objects)
+    for line in plan.warnings:
+        request.report.warn(line)
+    if plan.addresses is not None:
+        plan.addresses.report_site_address_hints(echo)
+    if plan.volume is not None:
+        print_message(
+            msg(
+                "cli_module.plan_volume",
+                "first: {device} is created on both servers and filled with the contents of {directory} on {node}",
+                device=plan.volume.plan.device,
+                directory=plan.volume.directory,
+                node=plan.nodes[0],
+            )
+        )
+    if not _is_confirmed(request, plan.manifest):
+        return
+
+    def install() -> None:
+        run_with_client(
+            lambda cluster: modules.execute_install(
+                cluster, plan, request.timeout, dry_run_first=False, on_progress=print_message, on_warning=warn
+            )
+        )
+
+    if values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
+        install()
+    else:
+        apply_or_roll_back(profile, group, request.timeout, install)
+    if definition.notes:
+        print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
+    _report_result(request)
+
+
+def _check_findings(request: Request, profile: ServiceProfile) -> None:
+    """Print the warnings about this node and the others, and refuse if there is an obstacle."""
+    others = run_with_client(lambda cluster: workflow.check_other_nodes(cluster, request.nodes, profile.prerequisites))
+    obstacles = (*profile.findings.obstacles, *others.obstacles)
+    for line in (*profile.findings.warnings, *others.warnings, *(obstacles if request.force else ())):
+        request.report.warn(line)
+    if obstacles and not request.force:
+        request.report.obstacles += obstacles
+        summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
+        raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
+
+
+def _is_confirmed(request: Request, manifest: str) -> bool:
+    """State what applying does, and return whether to apply."""
+    print_message(
+        msg(
+            "protect.consequences",
+            "{unit} will be disabled on {nodes} and restarted under hasys. The other nodes get the data of {node}, and "
+            "keep a backup of the files that this replaces.",
+            unit=", ".join(request.profile.units),
+            nodes=", ".join(request.nodes),
+            node=request.nodes[0],
+        )
+    )
+    if not (request.dry_run or request.yes):
+        proposal.confirm(default=True)
+    if request.out is not None:
+        create_and_sync_file(request.out, manifest)
+    return not request.dry_run
+
+
+def report_redundancy(group: str) -> None:
+    """Wait briefly for a new group to become redundant, and print the result."""
+    if reason := run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group)):
+        print_message(
+            msg(
+                "protect.not_redundant_yet",
+                "Group {group} is running, but is not redundant yet ({reason}). See 'hasys status {group}'.",
+                group=group,
+                reason=reason,
+            )
+        )
+    else:
+        print_message(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
+
+
+def _report_result(request: Request) -> None:
+    report_redundancy(request.group)
+    if request.address is not None:
+        print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))

@@ -1,0 +1,77 @@
+"""Find and change what starts a service at boot: its own links, its wrapper units, and systemd generators."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from hasys.model.unit_status import UnitStatus
+from hasys.node.protection.programs import show_unit
+from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
+from hasys.util import systemd
+
+POSTGRESQL_CONFIG_DIR = Path("/etc/postgresql")
+POSTFIX_GENERATOR_MASK = Path("/etc/systemd/system-generators/postfix-instance-generator")
+"""The link that keeps Postfix from starting at boot. The module ``mail`` creates it too."""
+
+_POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+)-(.+)\.service")
+_POSTFIX_UNIT = "postfix@-.service"
+
+
+def find_wrappers(status: UnitStatus) -> list[UnitStatus]:
+    """Return the units without a process that stand for this service, such as postgresql.service or shop.target."""
+    parents = map(show_unit, status.get_list("PartOf"))
+    return [
+        parent
+        for parent in parents
+        if parent["SubState"] == "exited" or (parent["Id"].endswith(".target") and parent["UnitFileState"] != "static")
+    ]
+
+
+def find_boot_units(status: UnitStatus) -> tuple[str, ...]:
+    """Return those of a service, its socket units and its wrappers that are enabled."""
+    sockets = (name for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
+    names = (status["Id"], *sockets, *(wrapper["Id"] for wrapper in find_wrappers(status)))
+    # Unlike the property UnitFileState, is-enabled also knows the links of an init script.
+    return tuple(
+        name for name in names if systemd.control("is-enabled", "--", name, check=False).stdout.startswith("enabled")
+    )
+
+
+def find_postgresql_config(unit: str) -> Path | None:
+    """Return the configuration directory if the unit is an instance of Debian's PostgreSQL."""
+    instance = _POSTGRESQL_UNIT.fullmatch(unit)
+    return POSTGRESQL_CONFIG_DIR / instance[1] / instance[2] if instance else None
+
+
+def disable_generated_start(unit: str) -> None:
+    """Keep a generator from adding an instance to its wrapper. The caller must reload systemd.
+
+    The wrapper stays enabled, because other instances may need it, and because it passes reloads on.
+    """
+    if directory := find_postgresql_config(unit):
+        _set_start_mode(directory, "manual")
+    elif unit == _POSTFIX_UNIT and not os.path.lexists(POSTFIX_GENERATOR_MASK):
+        POSTFIX_GENERATOR_MASK.parent.mkdir(exist_ok=True)
+        POSTFIX_GENERATOR_MASK.symlink_to(os.devnull)
+
+
+def restore_generated_start(unit: str, *, enable: bool) -> str:
+    """Undo :func:`disable_generated_start`. Return the wrapper of the unit, or "" if no generator starts it."""
+    if directory := find_postgresql_config(unit):
+        _set_start_mode(directory, "auto" if enable else "manual")
+        return "postgresql.service"
+    if unit != _POSTFIX_UNIT:
+        return ""
+    if not enable:  # The generator cannot leave out one instance.
+        systemd.control("disable", "--", "postfix.service")
+    if POSTFIX_GENERATOR_MASK.is_symlink():
+        POSTFIX_GENERATOR_MASK.unlink()
+    return "postfix.service"
+
+
+def _set_start_mode(directory: Path, mode: str) -> None:
+    before = read_file(file := directory / "start.conf")
+    if (after := re.sub(r"^(auto|manual)\b", mode, before, flags=re.MULTILINE)) != before:
+        rewrite_keeping_permissions(file, after, "postgres")
