@@ -298,6 +298,7 @@ nav:
           - development/decisions/0077-survivor.md
           - development/decisions/0078-one-recovery-command.md
           - development/decisions/0079-certificate-renewal.md
+          - development/decisions/0080-applications.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
