@@ -1325,6 +1325,11 @@ class NodesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentResponse.FromString,
                 _registered_method=True)
+        self.ReadOffer = channel.unary_unary(
+                '/hasys.v1.Nodes/ReadOffer',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ReadOfferRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ReadOfferResponse.FromString,
+                _registered_method=True)
 
 
 class NodesServicer:
@@ -1391,6 +1396,14 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadOffer(self, request, context):
+        """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
+        administrator's offer names receives them, and only if it is connected directly to this machine.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1433,6 +1446,11 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.DescribeOcfAgent,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentResponse.SerializeToString,
+            ),
+            'ReadOffer': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadOffer,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ReadOfferRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ReadOfferResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1653,6 +1671,33 @@ class Nodes:
             '/hasys.v1.Nodes/DescribeOcfAgent',
             hasys_dot_v1_dot_api__pb2.DescribeOcfAgentRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.DescribeOcfAgentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadOffer(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/ReadOffer',
+            hasys_dot_v1_dot_api__pb2.ReadOfferRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ReadOfferResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -460,6 +460,10 @@ class NodesStub:
     """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
     `meta-data` action, which receives no parameters.
     """
+    ReadOffer: _grpc.UnaryUnaryMultiCallable[_api_pb2.ReadOfferRequest, _api_pb2.ReadOfferResponse]
+    """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
+    administrator's offer names receives them, and only if it is connected directly to this machine.
+    """
 
 @_typing.type_check_only
 class NodesAsyncStub(NodesStub):
@@ -489,6 +493,10 @@ class NodesAsyncStub(NodesStub):
     DescribeOcfAgent: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeOcfAgentRequest, _api_pb2.DescribeOcfAgentResponse]  # type: ignore[assignment]
     """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
     `meta-data` action, which receives no parameters.
+    """
+    ReadOffer: _aio.UnaryUnaryMultiCallable[_api_pb2.ReadOfferRequest, _api_pb2.ReadOfferResponse]  # type: ignore[assignment]
+    """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
+    administrator's offer names receives them, and only if it is connected directly to this machine.
     """
 
 class NodesServicer(metaclass=_abc_1.ABCMeta):
@@ -564,6 +572,16 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_api_pb2.DescribeOcfAgentResponse, _abc.Awaitable[_api_pb2.DescribeOcfAgentResponse]]:
         """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
         `meta-data` action, which receives no parameters.
+        """
+
+    @_abc_1.abstractmethod
+    def ReadOffer(
+        self,
+        request: _api_pb2.ReadOfferRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ReadOfferResponse, _abc.Awaitable[_api_pb2.ReadOfferResponse]]:
+        """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
+        administrator's offer names receives them, and only if it is connected directly to this machine.
         """
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ from typing import Any, TypeVar
 import grpc
 from google.protobuf.message import DecodeError
 
-from hasys.api.client.caller_certificate_identity import ADMIN, Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, NODE, Caller
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import Denied, Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
@@ -32,6 +33,7 @@ from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unkno
 from hasys.portable import IS_WINDOWS
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.files import read_or_empty
+from hasys.util.offers import Offer
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -73,6 +75,7 @@ class NodesService:
         self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
         # An OCF agent that hangs must not occupy the threads that the rest of the store uses.
         self._ocf_threads = ThreadPoolExecutor(MAX_CONCURRENT_HELPERS, "ocf-metadata")
+        self._offer_threads = ThreadPoolExecutor(MAX_CONCURRENT_HELPERS, "offers")
 
     async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
         """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
@@ -237,6 +240,17 @@ class NodesService:
             return api.GetCaResponse(present=bool(key))
         retired = await asyncio.to_thread(lambda: [*filter(None, map(read_or_empty, ca_dir.glob("retired-*.pem")))])
         return api.GetCaResponse(present=bool(key), key=key, retired=retired)
+
+    async def read_offer(self, request: api.ReadOfferRequest, call: CallContext) -> api.ReadOfferResponse:
+        """Return parts of offered files. A forwarded call is denied, because a witness could have forwarded it."""
+        caller = call.caller
+        if caller.role != NODE or caller.forwarded:
+            raise Denied(msg("api.offer_denied", "offered files are sent only to a node that is connected directly"))
+        ranges = [(os.fsdecode(item.path), item.offset, item.length) for item in request.ranges]
+        offer = Offer(self._config.run_dir, request.offer)
+        parts = await asyncio.get_running_loop().run_in_executor(self._offer_threads, offer.read, caller.name, ranges)
+        missing = [index for index, part in enumerate(parts) if part is None]
+        return api.ReadOfferResponse(parts=[part or b"" for part in parts], missing=missing)
 
     async def renew_certificate(
         self, request: api.RenewCertificateRequest, call: CallContext

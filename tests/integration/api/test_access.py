@@ -93,7 +93,7 @@ def request_for(call: str, subject: str) -> Any:
         request.await_approval = subject == AWAITING_APPROVAL
     if call == "Differences/Accept":
         request.group = "web"
-    if call.startswith("Nodes/") and call != "Nodes/RenewCertificate":
+    if call.startswith("Nodes/") and call not in ("Nodes/RenewCertificate", "Nodes/ReadOffer"):
         request.node = "n1"
     if call == "Nodes/TryMonitor":
         request.group = "web"
