@@ -2826,6 +2826,7 @@ class GroupView(_message.Message):
     LABELS_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     DRILL_OVERDUE_FIELD_NUMBER: _builtins.int
+    PROOF_FIELD_NUMBER: _builtins.int
     DIFFERENCES_FIELD_NUMBER: _builtins.int
     ONLY_DIFFERENCES_FIELD_NUMBER: _builtins.int
     NOTABLE_DIFFERENCES_FIELD_NUMBER: _builtins.int
@@ -2856,7 +2857,7 @@ class GroupView(_message.Message):
     drill_overdue: _builtins.bool
     """Two scheduled drills were due since the most recent one."""
     only_differences: _builtins.bool
-    """The group is not redundant, and `differences` is the only cause."""
+    """The group is not redundant, and `differences` or a failed proof is the only cause."""
     notable_differences: _builtins.int
     """The number of differences that are neither breaking nor accepted."""
     held_by: _builtins.str
@@ -2906,6 +2907,10 @@ class GroupView(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def proof(self) -> Global___ProofView:
+        """Present if a monitor of the group has the field `proof`."""
+
+    @_builtins.property
     def differences(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """For each node with differences from the Active that would break the service and are not accepted, a summary."""
 
@@ -2949,6 +2954,7 @@ class GroupView(_message.Message):
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         drill: _objects_pb2.DrillReport | None = ...,
         drill_overdue: _builtins.bool = ...,
+        proof: Global___ProofView | None = ...,
         differences: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         only_differences: _builtins.bool = ...,
         notable_differences: _builtins.int = ...,
@@ -2960,13 +2966,37 @@ class GroupView(_message.Message):
         adoption: Global___AdoptionView | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupView: _TypeAlias = GroupView  # noqa: Y015
+
+@_typing.final
+class ProofView(_message.Message):
+    """Summarizes where a group was shown to work."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[_monitors_pb2.Proof]:
+        """The last result on each node, newest first. Empty if there was no proof yet."""
+
+    def __init__(
+        self,
+        *,
+        results: _abc.Iterable[_monitors_pb2.Proof] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProofView: _TypeAlias = ProofView  # noqa: Y015
 
 @_typing.final
 class AdoptionView(_message.Message):

@@ -105,6 +105,7 @@ class MonitorSpec(_message.Message):
     RESTART_FIELD_NUMBER: _builtins.int
     AT_VIRTUAL_IP_FIELD_NUMBER: _builtins.int
     TRACKING_FIELD_NUMBER: _builtins.int
+    PROOF_FIELD_NUMBER: _builtins.int
     failures: _builtins.int
     """The number of consecutive failed checks that triggers the action."""
     action: Global___MonitorSpec.Action.ValueType
@@ -207,6 +208,10 @@ class MonitorSpec(_message.Message):
     def restart(self) -> Global___MonitorRestart:
         """The settings for the action Restart."""
 
+    @_builtins.property
+    def proof(self) -> Global___ProofSettings:
+        """Makes this check the judge of whether the group works on a node, in a drill or after a move. A failure there makes the group not redundant. Requires action: Alert."""
+
     def __init__(
         self,
         *,
@@ -238,16 +243,157 @@ class MonitorSpec(_message.Message):
         restart: Global___MonitorRestart | None = ...,
         at_virtual_ip: _builtins.bool = ...,
         tracking: _builtins.bool = ...,
+        proof: Global___ProofSettings | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "ping", b"ping", "process", b"process", "process_count", b"process_count", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "ping", b"ping", "process", b"process", "process_count", b"process_count", "proof", b"proof", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "action", b"action", "at_virtual_ip", b"at_virtual_ip", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "on", b"on", "ping", b"ping", "process", b"process", "process_count", b"process_count", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "tracking", b"tracking", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "action", b"action", "at_virtual_ip", b"at_virtual_ip", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "on", b"on", "ping", b"ping", "process", b"process", "process_count", b"process_count", "proof", b"proof", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "tracking", b"tracking", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__failures: _TypeAlias = _typing.Literal["failures"]  # noqa: Y015
     _WhichOneofArgType__failures: _TypeAlias = _typing.Literal["_failures", b"_failures"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__failures) -> _WhichOneofReturnType__failures | None: ...
 
 Global___MonitorSpec: _TypeAlias = MonitorSpec  # noqa: Y015
+
+@_typing.final
+class ProofSettings(_message.Message):
+    """Describes what the check of a proof covers, and when it runs on a Standby."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REACHES_FIELD_NUMBER: _builtins.int
+    AUTOMATIC_FIELD_NUMBER: _builtins.int
+    automatic: _builtins.bool
+    """Run a drill on each Standby that has no result yet, once its replicas are in sync."""
+    @_builtins.property
+    def reaches(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The units that were seen to take part in answering the check."""
+
+    def __init__(
+        self,
+        *,
+        reaches: _abc.Iterable[_builtins.str] | None = ...,
+        automatic: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "reaches", b"reaches"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProofSettings: _TypeAlias = ProofSettings  # noqa: Y015
+
+@_typing.final
+class ProofStatus(_message.Message):
+    """Holds the results of a monitor that has the field `proof`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ResultsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___Proof: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___Proof | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    RESULTS_FIELD_NUMBER: _builtins.int
+    FIRST_NODE_FIELD_NUMBER: _builtins.int
+    SERVING_NODE_FIELD_NUMBER: _builtins.int
+    PASSING_FIELD_NUMBER: _builtins.int
+    first_node: _builtins.str
+    """The node on which the monitor first ran, which needs no drill."""
+    serving_node: _builtins.str
+    """The Active as of the last result of the monitor."""
+    passing: _builtins.bool
+    """That result was Ok."""
+    @_builtins.property
+    def results(self) -> _containers.MessageMap[_builtins.str, Global___Proof]:
+        """By node."""
+
+    def __init__(
+        self,
+        *,
+        results: _abc.Mapping[_builtins.str, Global___Proof] | None = ...,
+        first_node: _builtins.str = ...,
+        serving_node: _builtins.str = ...,
+        passing: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_node", b"first_node", "passing", b"passing", "results", b"results", "serving_node", b"serving_node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProofStatus: _TypeAlias = ProofStatus  # noqa: Y015
+
+@_typing.final
+class Proof(_message.Message):
+    """Records whether a group worked on one node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    TIME_FIELD_NUMBER: _builtins.int
+    METHOD_FIELD_NUMBER: _builtins.int
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    TROUBLE_FIELD_NUMBER: _builtins.int
+    URL_FIELD_NUMBER: _builtins.int
+    REACHES_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    method: _builtins.str
+    """Drill | Move"""
+    outcome: _builtins.str
+    """Passed | Failed | Inconclusive"""
+    trouble: _builtins.str
+    """Why the proof did not pass."""
+    url: _builtins.str
+    """The request. Empty if the check is not an HTTP request."""
+    generation: _builtins.int
+    """The generation of the monitor."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def time(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def reaches(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As in ProofSettings."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        time: _timestamp_pb2.Timestamp | None = ...,
+        method: _builtins.str = ...,
+        outcome: _builtins.str = ...,
+        trouble: _builtins.str = ...,
+        url: _builtins.str = ...,
+        reaches: _abc.Iterable[_builtins.str] | None = ...,
+        generation: _builtins.int = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "generation", b"generation", "method", b"method", "node", b"node", "outcome", b"outcome", "reaches", b"reaches", "time", b"time", "trouble", b"trouble", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Proof: _TypeAlias = Proof  # noqa: Y015
 
 @_typing.final
 class MonitorRestart(_message.Message):
@@ -1002,18 +1148,22 @@ class MonitorStatus(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     NODES_FIELD_NUMBER: _builtins.int
+    PROOF_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def nodes(self) -> _containers.MessageMap[_builtins.str, Global___MonitorResult]:
         """By the node that runs the check, or that ran it last."""
 
+    @_builtins.property
+    def proof(self) -> Global___ProofStatus: ...
     def __init__(
         self,
         *,
         nodes: _abc.Mapping[_builtins.str, Global___MonitorResult] | None = ...,
+        proof: Global___ProofStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["proof", b"proof"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["nodes", b"nodes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["nodes", b"nodes", "proof", b"proof"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1328,10 +1328,16 @@ class DrillReport(_message.Message):
     DATA_AGE_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
     STEPS_FIELD_NUMBER: _builtins.int
+    INCONCLUSIVE_FIELD_NUMBER: _builtins.int
+    FROM_BACKUP_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     trouble: _builtins.str
     """Why the drill did not succeed. Absent if all resources started and all monitors passed."""
+    inconclusive: _builtins.bool
+    """Only in an agent's report: `trouble` says nothing about the groups."""
+    from_backup: _builtins.bool
+    """Only in an agent's report: the drill tested backups instead of the replicas."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1360,11 +1366,13 @@ class DrillReport(_message.Message):
         data_age: _duration_pb2.Duration | None = ...,
         trouble: _builtins.str = ...,
         steps: _abc.Iterable[Global___DrillStep] | None = ...,
+        inconclusive: _builtins.bool = ...,
+        from_backup: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "data_age", b"data_age", "took", b"took"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "codes", b"codes", "data_age", b"data_age", "groups", b"groups", "node", b"node", "steps", b"steps", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "codes", b"codes", "data_age", b"data_age", "from_backup", b"from_backup", "groups", b"groups", "inconclusive", b"inconclusive", "node", b"node", "steps", b"steps", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

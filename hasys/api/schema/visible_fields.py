@@ -86,7 +86,9 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
         shared_text="failure obstacle", by_group="holders", all_groups="id settings",
     ),
     "AdoptionView": Fields("product phase since pending_nodes", shared_text="failure obstacle"),
-    "DrillReport": Fields("node began took data_age steps", shared_text="trouble", by_group="groups"),
+    "DrillReport": Fields(
+        "node began took data_age steps inconclusive from_backup", shared_text="trouble", by_group="groups"
+    ),
     "DrillStep": Fields("group kind name outcome took message"),
     # Status
     "StatusResponse": Fields("cluster nodes groups resource_version changes gone_nodes figures",
