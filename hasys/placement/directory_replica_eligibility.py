@@ -185,7 +185,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     group = builder.groups[name]
     if not group.has_directories or group.deleting:
         return
-    if group.record.directories.members:
+    if group.record.directories.members and not _has_only_new_directories(group):
         if not _adopt_newer_replica_metadata(builder, group):
             _permit_best_rebooted_replica(builder, group)
         return
@@ -193,6 +193,18 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if isinstance(initial, CopySet):
         initial = replace(initial, generation=max(initial.generation, group.record.directories.generation + 1))
         builder.set_group_record(name, replace(group.record, directories=initial))
+
+
+def _has_only_new_directories(group: Group) -> bool:
+    """Return whether all directories of a stopped group were replaced, so that no replica of its record exists."""
+    record = group.record.directories
+    if not (group.assignment.stopped and group.first_copy and record.writer):
+        return False
+    reports = {node: group.directory_replicas.get(node) for node in (*group.nodes_by_priority, *record.members)}
+    return all(
+        report is not None and report.metadata is None and report.incarnation not in ("", record.members.get(node))
+        for node, report in reports.items()
+    )
 
 
 def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> bool:

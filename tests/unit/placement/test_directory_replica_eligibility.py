@@ -113,6 +113,24 @@ def test_no_replica_is_waited_for_after_all_nodes_lost_power() -> None:
     assert (in_sync_set.permitted, in_sync_set.lossy) == ("n1", False)
 
 
+@pytest.mark.parametrize(
+    ("other", "is_stopped", "begins_anew"),
+    [
+        (DirectoryReplica(f"{BOOT}.9"), True, True),
+        (DirectoryReplica(f"{BOOT}.9"), False, False),
+        (DirectoryReplica(f"{BOOT}.9", INTACT), True, False),
+        (DirectoryReplica(""), True, False),
+    ],
+)
+def test_stopped_group_begins_anew_only_if_no_node_has_a_replica(
+    other: DirectoryReplica, is_stopped: bool, begins_anew: bool
+) -> None:
+    group = make_group(reports={"n1": other, "n2": DirectoryReplica(f"{BOOT}.8")}, first_copy="n2")
+    group = replace(group, record=replace(group.record, assignment=replace(group.assignment, stopped=is_stopped)))
+    stored = decide_for(group).groups.get("shop", group.record).directories
+    assert (stored.members == {"n2": ""}) == begins_anew
+
+
 def test_initial_replica_is_the_one_with_files_or_the_operator_choice() -> None:
     empty, filled = DirectoryReplica(f"{BOOT}.1"), DirectoryReplica(f"{BOOT}.2", has_files=True)
     new = make_group(CopySet(), {"n1": empty, "n2": filled}, record=GroupRecord())
