@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.unfinished_commands import HEARTBEAT_SECONDS, NAME_PREFIX, SILENCE_SECONDS, describe_in_progress
 from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.util.waiting import Attempts
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 POLL_SECONDS = 0.5
+GROUP_CHANGE = "hasys protect --group"
+"""The ``command`` of every change of a group's parts. It is stored, so it must not change."""
 
 
 class Superseded(Refused):
@@ -98,6 +101,8 @@ async def track_command(
     subject. The other arguments are fields of ``UnfinishedCommand``. Raises ``Refused`` if another command is running.
     """
     status = await _wait_for_turn(cluster, subject)
+    if command != GROUP_CHANGE:
+        check_no_group_change(_find_record(status, subject))
     record = pb.UnfinishedCommand(
         name=NAME_PREFIX + subject, id=secrets.token_hex(8), group="" if "." in subject else subject, command=command,
         remedy=remedy, host=socket.gethostname(), expiry=expiry, undo=undo,
@@ -115,6 +120,18 @@ async def track_command(
         heartbeats.cancel()
         if tracked.superseded is not None:
             raise tracked.superseded
+
+
+def check_no_group_change(record: pb.UnfinishedCommand | None) -> None:
+    """Refuse to replace the record of an interrupted change, which can have the only copy of a merged group."""
+    if record is not None and record.command == GROUP_CHANGE:
+        raise Refused(
+            msg(
+                "group_change.unfinished",
+                "a change of {group} was interrupted; first run 'hasys protect --group {group}'",
+                group=record.group,
+            )
+        )
 
 
 async def find_interrupted(cluster: Client, subject: str) -> pb.UnfinishedCommand | None:

@@ -45,10 +45,8 @@ def describe_writing_processes(directories: Mapping[str, Collection[str]]) -> st
     string.
     """
     local_mounts = mount_table(Path(model_mount_table.MOUNTINFO_PATH))
-    by_id = {m.id: m for m in local_mounts}
     for path, exclude in directories.items():
-        processes = [user for pid in _other_pids() if (user := _find_opener(pid, path, by_id)) is not None]
-        if processes:
+        if processes := find_openers(path, local_mounts):
             return msg(
                 "directory_bypass.in_use",
                 "{path} is in use by {processes}",
@@ -64,6 +62,12 @@ def describe_writing_processes(directories: Mapping[str, Collection[str]]) -> st
                 processes=format_processes(processes),
             )
     return ""
+
+
+def find_openers(path: str, table: Sequence[Mount] | None = None) -> list[HolderProcess]:
+    """Return the processes that have a file or their working directory in the directory, on a writable mount."""
+    by_id = {m.id: m for m in table or mount_table(Path(model_mount_table.MOUNTINFO_PATH))}
+    return [user for pid in _other_pids() if (user := _find_opener(pid, path, by_id)) is not None]
 
 
 def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequence[Mount] | None = None) -> str:

@@ -394,6 +394,11 @@ def is_replica_managed(data_dir: Path, group: str) -> bool:
     return marker is not None and not marker.left
 
 
+def find_metadata_directory(data_dir: Path, group: str) -> str:
+    """Return the directory that holds the metadata of this node's replica, or "". Raises ``OSError``."""
+    return (_read_marker(marker_file(data_dir, group)) or ReplicaMarker()).path
+
+
 def marker_file(data_dir: Path, group: str) -> Path:
     """Return the path of the file that records that this node has a replica of the group."""
     return data_dir / "directories" / f"{group}.known"

@@ -25,10 +25,11 @@ _REASON = msg(
 )
 
 
-def remove_metadata(data_dir: Path, group: str, paths: Sequence[str]) -> None:
+def remove_metadata(data_dir: Path, group: str, paths: Sequence[str], *, keeps_replica: bool = False) -> None:
     """Make ``paths`` directories that were never replicated. The call can be repeated after an interruption.
 
-    Quarantined files move to ``PATH.quarantine``. Raises ``Refused`` or ``OSError``.
+    Quarantined files move to ``PATH.quarantine``. With ``keeps_replica``, the group still has other directories.
+    Raises ``Refused`` or ``OSError``.
     """
     if path := next(filter(is_write_protected, paths), ""):
         raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=path))
@@ -42,7 +43,8 @@ def remove_metadata(data_dir: Path, group: str, paths: Sequence[str]) -> None:
         remove_tree(str(directory))
         sync_directory(directory.parent)
     marker = marker_file(data_dir, group)
-    if marker.exists():  # A later group of this name would otherwise wait for a disk with the replica.
+    # A later group of this name would otherwise wait for a disk with the replica.
+    if marker.exists() and not keeps_replica:
         marker.unlink()
         sync_directory(marker.parent)
 

@@ -159,10 +159,11 @@ def unmount_in_namespace(path: str) -> None:
         call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
-def check_replicable(path: str, own_paths: Iterable[str] = ()) -> None:
+def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mounts: bool = False) -> None:
     """Raise :class:`Refused` if the path cannot be replicated.
 
     ``own_paths`` are the files and directories of hasys on this node, which the directory must not contain.
+    With ``ignore_own_mounts``, it may contain replicated directories, which the caller will release first.
     """
     try:
         status = os.lstat(path)
@@ -202,7 +203,7 @@ def check_replicable(path: str, own_paths: Iterable[str] = ()) -> None:
             )
         )
     inside = [m.point for m in fuse.mount_table() if m.point.startswith(path.rstrip("/") + "/")]
-    if inside:
+    if inside := [point for point in inside if not (ignore_own_mounts and is_write_protected(point))]:
         raise Refused(
             msg(
                 "directory_replica.nested_mount",

@@ -39,9 +39,9 @@ def hand_back(request: Handback, node: str) -> Findings:
         manager_steps.adapt_listen_address(node)
         manager_steps.remove_standby()
     for directory in request.directories:
-        _wait_for_release(directory, partial(is_write_protected, directory))
+        wait_for_release(directory, partial(is_write_protected, directory))
     for cluster in request.databases:
-        _wait_for_release(cluster, partial(_is_database_managed, cluster))
+        wait_for_release(cluster, partial(is_database_managed, cluster))
     database_units = {name: _units_of_cluster(name) for name in request.databases}
     names = [*request.units, *(unit for own_units in database_units.values() for unit in own_units)]
     for name, own_units in database_units.items():
@@ -124,7 +124,7 @@ def _units_of_cluster(name: str) -> list[str]:
     return [f"postgresql@{name.replace('/', '-')}.service"]
 
 
-def _is_database_managed(cluster: str) -> bool:
+def is_database_managed(cluster: str) -> bool:
     """Return whether the agent has yet to restore the configuration of a PostgreSQL cluster."""
     directory = POSTGRESQL_CONFIG_DIR / cluster  # An absolute path replaces the prefix.
     has_settings = any((parent / MANAGED_CONFIG_NAME).exists() for parent in (directory, directory / "conf.d"))
@@ -135,7 +135,7 @@ def _is_database_managed(cluster: str) -> bool:
     )
 
 
-def _wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:
+def wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:
     """Wait for the agent, which releases replicas after the group is gone and does not report when it has finished."""
     if not wait_until(lambda: not is_managed(), RELEASE_TIMEOUT_SECONDS, 0.1):
         raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=name))

@@ -224,6 +224,30 @@ def inspect_units(
     )
 
 
+def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = ()) -> ServiceProfile:
+    """Describe directories and files that are added to a group without a unit. Raises :class:`Refused`."""
+    outermost = sorted(path for path in set(paths) if not is_within(path, set(paths) - {path}))
+    selection = PathSelection(data_directories=set(filter(os.path.isdir, outermost)))
+    if problem := next(_drop_unsuitable_directories(selection, ()), ""):
+        raise Refused(problem)
+    directories = tuple(sorted(selection.directories))
+    files = {path: _read_single_file(path) for path in outermost if path not in directories}
+    if private := [path for path, file in files.items() if file is None]:
+        raise Refused(
+            msg(
+                "group_change.unsuitable_file",
+                "{path} cannot be replicated alone, because it is private, empty, large or binary; add its directory",
+                path=private[0],
+            )
+        )
+    uids, gids = _find_owners((*files, *(path for directory in directories for path in _list_contents(directory))))
+    excluded = tuple(path for path in skipped if is_within(path, directories))
+    needed = Prerequisites(node, "", users=_find_users(uids), groups=_find_groups(gids), directories=directories)
+    return ServiceProfile(
+        "", needed, data_directories=directories, excluded=excluded, files=tuple(filter(None, files.values()))
+    )
+
+
 def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
     status, names = found.status, service.facts.names
     sockets = tuple(trigger["Id"] for trigger in find_socket_units(status))

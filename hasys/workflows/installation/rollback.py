@@ -20,7 +20,7 @@ from hasys.workflows.manifests.apply import delete_objects
 from hasys.workflows.node_calls import reachable_servers, run_on_node
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
-from hasys.workflows.tracking import TrackedCommand, wait_for_abandoned_steps
+from hasys.workflows.tracking import TrackedCommand, check_no_group_change, wait_for_abandoned_steps
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -49,6 +49,7 @@ class Undo:
 
     @staticmethod
     def load(record: pb.UnfinishedCommand | None) -> Undo | None:
+        check_no_group_change(record)
         undo: Undo | None = dataclass_json.decode(Undo, record.undo.encode()) if record and record.undo else None
         return undo
 

@@ -18,6 +18,7 @@ from hasys.model.protected_paths import is_within
 from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.protection.group_change import layout
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -27,6 +28,10 @@ SITE_ADDRESS_KEY = "site-address"
 """The key under which a group's addresses at other sites are saved with its parameter values."""
 OBJECTS_KEY = "module.objects"
 """The key under which the objects that the module created are saved. No parameter can have this name."""
+CHANGED_KEY = "module.changed"
+"""The key that marks a group whose parts were changed later. It lists the members that were removed, and the
+directories whose exclusions were changed.
+"""
 WRITE_MODE_KEY = "write-mode"
 """The parameter of the library's ``parts/storage`` that selects the write mode of the directory ``GROUP-data``."""
 
@@ -104,6 +109,7 @@ def format_object_list(objects: Iterable[pb.Object]) -> str:
 
 def merge_objects(definition: Module, rendered: Sequence[pb.Object], stored: StoredGroup) -> MergedObjects:
     """Merge the newly rendered objects of a module with the stored group."""
+    rendered = _with_later_changes(rendered, stored)
     defined, created = {ref_of(obj) for obj in rendered}, _created_by_module(definition, stored.group)
     others = {ref: obj for ref, obj in stored.members.items() if ref not in defined}
     kept = {ref: obj for ref, obj in others.items() if (ref.kind, ref.name) not in created}
@@ -120,6 +126,24 @@ def merge_objects(definition: Module, rendered: Sequence[pb.Object], stored: Sto
         if obj.HasField("replicated_directory") and before is not None and not is_mode_chosen:
             obj.replicated_directory.spec.write_mode = before.replicated_directory.spec.write_mode
     return MergedObjects(objects, list(kept.values()), [ref for ref in others if ref not in kept])
+
+
+def _with_later_changes(rendered: Sequence[pb.Object], stored: StoredGroup) -> Sequence[pb.Object]:
+    """Return the module's objects with the changes that 'hasys protect' and 'hasys unprotect' have made since."""
+    record = stored.group.spec.module.answers.get(CHANGED_KEY)
+    if record is None:
+        return rendered
+    objects = layout.layout_of(rendered)
+    changed = {ref for ref in objects if ref.group and ref.name in record.split()}
+    objects = layout.without(objects, changed - stored.members.keys())
+    for ref, directory in layout.directories(objects).items():
+        if ref in changed:
+            directory.exclude[:] = stored.members[ref].replicated_directory.spec.exclude
+    spec = objects[layout.group_ref(stored.group.metadata.name)].group.spec
+    spec.module.answers[CHANGED_KEY] = record
+    timeout = spec.failover.stop_timeout
+    timeout.seconds = max(timeout.seconds, stored.group.spec.failover.stop_timeout.seconds)
+    return list(objects.values())
 
 
 def additions_to_apply(objects: Sequence[pb.Object], obsolete: Sequence[Ref], stored: StoredGroup) -> list[pb.Object]:

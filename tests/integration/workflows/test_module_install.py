@@ -17,6 +17,7 @@ from hasys.api.schema.manifest import load
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.model.cluster_level import MIGRATION_LEVEL, STAGED_COPIES
 from hasys.model.errors import Refused, TimedOut
+from hasys.model.service_protection import Prerequisites, ServiceProfile
 from hasys.modules.builtin import builtin_modules, find_shared_part
 from hasys.modules.definition import Module, parse_module
 from hasys.v1 import api_pb2 as api
@@ -24,7 +25,10 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import modules
 from hasys.workflows.installation.preflight import may_accept_clients
 from hasys.workflows.installation.upgrade import OBJECTS_KEY
+from hasys.workflows.protection.group_change.editor import GroupEditor
+from hasys.workflows.protection.group_change.layout import directories, layout_of
 from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
+from hasys.workflows.protection.service_manifest import render_manifest
 from hasys.workflows.volumes import module_volume_setup
 from tests import ROOT
 from tests.support.cli import virtual_time
@@ -306,6 +310,24 @@ def test_upgrade_deletes_only_what_the_module_created(servers: Servers, has_reco
     assert before - set(servers.objects) == {CONFIG}
     assert servers.objects[OWN_MONITOR].monitor.spec.volume.used_limit == 90
     assert servers.objects[SERVER].systemd_unit.spec.after == ["db-data", "db-ip", "db-ip-backup"]
+
+
+def test_upgrade_keeps_later_changes_of_the_parts(servers: Servers) -> None:
+    install_and_run_on(servers, "n1")
+    editor = GroupEditor(layout_of(servers.objects.values()), "db")
+    editor.remove_path("/etc/mysql")
+    editor.remove_path("/var/lib/mysql/tmp")
+    worker = ServiceProfile("worker.service", Prerequisites("n1", "worker.service"), data_directories=("/srv/queue",))
+    editor.add(load([("added", render_manifest(worker, "db", ["n1"], None))]).objects)
+    changed, status = editor.finish({"mariadb.service": ["worker.service"]}), servers.group.status
+    servers.objects = layout_of(changed.values())
+    servers.group.status.CopyFrom(status)
+    for _ in range(2):
+        install(servers, is_upgrade=True)
+        assert servers.objects.keys() == changed.keys()
+        assert sorted(list(spec.exclude) for spec in directories(servers.objects).values()) == [[], ["tmp"]]
+        assert servers.objects[SERVER].systemd_unit.spec.after == changed[SERVER].systemd_unit.spec.after
+        assert servers.group.spec.failover.stop_timeout.seconds == 240
 
 
 def test_upgrade_keeps_the_settings_of_the_group_and_restarts_nothing(servers: Servers) -> None:

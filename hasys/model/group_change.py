@@ -1,0 +1,38 @@
+"""What the nodes report and do when the directories of an existing group change."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class FileStamp:
+    """A file on one node."""
+
+    path: str
+    size: int
+    modified: int
+    """Seconds since the epoch."""
+
+
+@dataclass(frozen=True, slots=True)
+class PathCheck:
+    """The request to check that a node can begin to replicate some directories."""
+
+    directories: tuple[str, ...]
+    units: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    """The processes of these units and groups will be stopped first, so their open files do not matter."""
+    size: int = 0
+    """The bytes that the directories occupy on the node that has the data."""
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """The request to make data that a group no longer replicates ordinary again."""
+
+    group: str
+    directories: tuple[str, ...] = ()
+    databases: tuple[str, ...] = ()
+    keeps_replica: bool = False
+    """Whether the group has other directories, to which the replica's metadata must have moved first."""

@@ -1,0 +1,153 @@
+"""Examine and release the directories that join or leave an existing group, on this machine."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import chain, islice
+from pathlib import Path
+
+from hasys.api.schema.node_steps import group_change_steps
+from hasys.api.schema.node_steps.base import Handlers
+from hasys.directories.paths import METADATA_DIR
+from hasys.directories.storage.bypassing_writer_detection import describe_bind_mounts, find_openers, format_processes
+from hasys.directories.storage.local_replica import find_metadata_directory
+from hasys.directories.storage.metadata_removal import remove_metadata
+from hasys.directories.storage.standby_read_only_mount import check_replicable, is_write_protected
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.group_change import FileStamp, PathCheck, Release
+from hasys.model.protected_paths import is_within
+from hasys.model.service_protection import Findings
+from hasys.node.protection import processes
+from hasys.node.protection.handback import is_database_managed, wait_for_release
+from hasys.node.protection.programs import show_unit
+from hasys.util.files import read_or_empty
+
+MAX_SCANNED_FILES = 100_000
+SAMPLE_SIZE = 50
+"""The number of the newest files, and of the others, by which two nodes' versions of a directory are compared."""
+
+
+def get_handlers(data_dir: Path) -> Handlers:
+    return dict(
+        (
+            group_change_steps.check_paths.handled_by(check_paths),
+            group_change_steps.sample_files.handled_by(sample_files),
+            group_change_steps.find_written.handled_by(find_written),
+            group_change_steps.release.handled_by(partial(release, data_dir)),
+        )
+    )
+
+
+def check_paths(request: PathCheck) -> Findings:
+    """Return why this node cannot begin to replicate the directories."""
+    return Findings((*(line for path in request.directories for line in _check(path, request)), *_check_space(request)))
+
+
+def _check(path: str, request: PathCheck) -> Iterator[str]:
+    if not os.path.lexists(path):
+        return
+    try:
+        check_replicable(path, ignore_own_mounts=True)
+    except Refused as error:
+        yield str(error)
+    if description := describe_bind_mounts({path: ()}):
+        yield description
+    if users := [process for process in find_openers(path) if not _will_stop(process.pid, request)]:
+        yield msg(
+            "group_change.path_in_use",
+            "{path} is in use by {processes}, whose writes would not be replicated; stop that program or add its unit "
+            "to the group, or leave the directory if it is a shell",
+            path=path,
+            processes=format_processes(users),
+        )
+
+
+def _will_stop(pid: int, request: PathCheck) -> bool:
+    lines = read_or_empty(Path(f"/proc/{pid}/cgroup")).decode(errors="replace").splitlines()
+    names = {name for line in lines for name in line.split("/")[1:]}
+    return not lines or not names.isdisjoint((*request.units, *request.groups))
+
+
+def _check_space(request: PathCheck) -> Iterator[str]:
+    """Yield an obstacle if the data cannot fit. A full disk would end the redundancy of the group's other data too."""
+    if not request.size:
+        return
+    places = (next(filter(Path.exists, (path, *path.parents))) for path in map(Path, request.directories))
+    free = sum({place.stat().st_dev: shutil.disk_usage(place).free for place in places}.values())
+    if (missing := request.size - free - measure(request.directories)) > 0:
+        yield msg(
+            "group_change.no_space",
+            "the disk lacks {size} MiB for {paths}; free some space, or mount a larger disk there",
+            size=-(-missing >> 20),
+            paths=", ".join(request.directories),
+        )
+
+
+def measure(directories: Iterable[str]) -> int:
+    """Return a lower bound of the bytes that the directories occupy."""
+    found = (info for directory in directories for _, info in _scan(directory))
+    return sum({(info.st_dev, info.st_ino): info.st_blocks * 512 for info in found}.values())
+
+
+def sample_files(path: str, skipped: list[str]) -> list[FileStamp]:
+    """Return the newest files at or below a path, and a selection of the older ones."""
+    stamps = [FileStamp(file, info.st_size, int(info.st_mtime)) for file, info in _scan(path, skipped)]
+    stamps.sort(key=lambda stamp: (-stamp.modified, stamp.path))
+    return stamps[:SAMPLE_SIZE] + stamps[SAMPLE_SIZE :: len(stamps) // SAMPLE_SIZE + 1]
+
+
+def find_lacking(stamps: Iterable[FileStamp]) -> list[str]:
+    """Return those of another node's files that are missing here, or that the other node has changed later."""
+
+    def is_lacking(stamp: FileStamp) -> bool:
+        try:
+            return stamp.modified > os.lstat(stamp.path).st_mtime
+        except OSError:
+            return True
+
+    return [stamp.path for stamp in stamps if is_lacking(stamp)]
+
+
+def _scan(path: str, skipped: Collection[str] = ()) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield a bounded number of the regular files at or below a path."""
+
+    def walk() -> Iterator[str]:
+        for parent, directories, names in os.walk(path):
+            directories[:] = [d for d in directories if d != METADATA_DIR and f"{parent}/{d}" not in skipped]
+            yield from (f"{parent}/{name}" for name in names)
+
+    for file in islice(chain([path], walk()), MAX_SCANNED_FILES):
+        with suppress(OSError):
+            if file not in skipped and stat.S_ISREG((info := os.lstat(file)).st_mode):
+                yield file, info
+
+
+def find_written(units: list[str], directories: list[str]) -> list[str]:
+    """Return those of the directories in which the units have files open for writing, or have their working one."""
+    facts = processes.inspect_processes(pid for unit in units for pid in processes.list_unit_processes(show_unit(unit)))
+    used = facts.written_files | facts.working_directories
+    return [directory for directory in directories if any(is_within(path, directory) for path in used)]
+
+
+def release(data_dir: Path, requests: list[Release], created: list[str]) -> None:
+    """Wait until the agent has released some data, and remove its metadata. Then create the missing directories."""
+
+    def is_replicated(request: Release, path: str) -> bool:
+        has_metadata = request.keeps_replica and find_metadata_directory(data_dir, request.group) == path
+        return has_metadata or is_write_protected(path)
+
+    for request in requests:
+        for name in request.databases:
+            wait_for_release(name, partial(is_database_managed, name))
+        for path in request.directories:
+            wait_for_release(path, partial(is_replicated, request, path))
+    for request in requests:
+        remove_metadata(data_dir, request.group, request.directories, keeps_replica=request.keeps_replica)
+    for path in created:
+        Path(path).mkdir(parents=True, exist_ok=True)
