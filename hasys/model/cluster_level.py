@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+APPLICATIONS = 31
+"""``hasys protect`` takes over several units and their scheduled jobs, and prepares the other nodes."""
 SURVIVOR = 30
 """A member that a survivor has left behind gives up its log by itself."""
 LAST_NODE = 30
@@ -96,7 +98,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = LAST_NODE
+HIGHEST_FEATURE_LEVEL = APPLICATIONS
 """The highest level of a feature or an operation type in this module."""
 
 
