@@ -222,7 +222,7 @@ postgresql-faults: test-setup  ## suite: only the random faults of PostgreSQL re
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases host_networks install manual modules monitoring old_systems oldkernel packages promotable sdk shares vm windows)
+OWN_TARGET := $(addprefix tests/e2e/,ansible applications arbiter arm64 browser databases host_networks install manual modules monitoring old_systems oldkernel packages promotable sdk shares vm windows)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -295,6 +295,11 @@ manual: test-setup  ## suite: run the commands of the tutorial and the guides on
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
+
+applications: test-setup  ## suite: protect real applications on two Debian servers (root, long); ARGS="-k wordpress"
+	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
+	@$(BIN)/python -m tools.packages --reuse deb
+	@$(BIN)/pytest -q -n 2 --dist load --maxschedchunk 1 tests/e2e/applications $(ARGS)
 
 host-networks: test-setup  ## suite: firewalld, ufw, NetworkManager, systemd-networkd, Docker; bonds, VLANs and bridges (root, long)
 	@sh tools/debian.sh $(GUESTS) dpkg-dev elfutils

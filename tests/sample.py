@@ -14,6 +14,7 @@ import pytest
 
 CHOSEN = {
     "ansible": ("test_collection.py::*",),
+    "applications": ("test_catalog.py::*wordpress*",),
     "databases": (
         "test_mariadb.py::*",
         "test_replicated_directory.py::test_d2_mariadb_*WriteThrough*",

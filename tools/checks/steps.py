@@ -24,7 +24,7 @@ RELEASE = {
         suite: f"{suite} HASYS_SAMPLE=1"
         for suite in (
             "long", "databases", "promotable", "modules", "shares", "monitoring", "sdk", "ansible",
-            "package-test", "install-test", "manual", "vm-test", "wine",
+            "package-test", "install-test", "manual", "applications", "vm-test", "wine",
         )
     },
     "postgresql-versions": "postgresql-versions POSTGRESQL_VERSIONS='13 18' "
@@ -38,7 +38,7 @@ RELEASE = {
 
 RUN_ALONE = frozenset({BUILD, "test", "deep", "vm-test", "newest-python", "install-test"})
 """The steps of the release check that fill two cores or have a time limit. The others have one cluster each."""
-USE_PACKAGES = frozenset({"package-test", "manual", "wine", "sdk"})
+USE_PACKAGES = frozenset({"package-test", "manual", "applications", "wine", "sdk"})
 """The steps that run one after another, because they share the files in dist/."""
 
 ROTATION = {
@@ -48,7 +48,7 @@ ROTATION = {
             "deep", "long", "matrix-etcd", "databases", "shares", "arbiter", "monitoring", "modules", "sdk", "ansible",
             "install-test", "manual", "vm-test", "package-test", "arm64", "selinux", "wine", "directories",
             "postgresql-versions", "oldkernel", "promotable", "host-networks", "sim", "sim-leases", "pythons", "lowest",
-            "newest", "pips", "old-systems", "planted-bugs", "newest-python",
+            "newest", "pips", "old-systems", "planted-bugs", "newest-python", "applications",
         )
     },
     "histories": "histories TIMES=30 HASYS_TIMES=30",

@@ -121,10 +121,10 @@ class BareMachine:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
 
-    def wait_booted(self) -> None:
+    def wait_booted(self, timeout: float = BOOT_TIMEOUT_SECONDS) -> None:
         """Wait until the machine has booted far enough for a user to log in."""
         try:
-            until(self._is_booted, BOOT_TIMEOUT_SECONDS, f"{self.name} to boot", every=0.2)
+            until(self._is_booted, timeout, f"{self.name} to boot", every=0.2)
         except TimeoutError as e:
             raise TimeoutError(f"{e}:\n{self.machine.tail()}") from None
 

@@ -68,8 +68,8 @@ class Images:
         self._checkout_layer = checkout_layer
         if checkout_layer:
             target = checkout_layer / _INSTALLED_SOURCE_DIR
+            subprocess.run([sys.executable, "-m", "compileall", "-qq", str(ROOT / "hasys")], check=False)
             shutil.copytree(ROOT / "hasys", target)
-            subprocess.run([sys.executable, "-m", "compileall", "-qq", str(target)], check=False)
 
     def without_hasys(self, software: Sequence[str] = ()) -> str:
         """Return a Debian server with the packages ``software``."""
@@ -77,9 +77,15 @@ class Images:
 
     def with_hasys(self, software: Sequence[str] = ()) -> str:
         """Return a Debian server with hasys and the packages ``software``."""
+        return self.with_checkout(self._with_software(self.installed(), software))
+
+    def installed(self) -> str:
+        """Return a Debian server with the hasys package, as a base for cached layers."""
         common = _add_layer(self._rootfs, _COMMON_SCRIPT)
-        installed = _add_layer(common, f"apt-get -y -qq install /tmp/{self.package.name}", [self.package])
-        layers = self._with_software(installed, software)
+        return _add_layer(common, f"apt-get -y -qq install /tmp/{self.package.name}", [self.package])
+
+    def with_checkout(self, layers: str) -> str:
+        """Return ``layers`` with the source files of this checkout on top, if that was requested."""
         return f"{self._checkout_layer}:{layers}" if self._checkout_layer else layers
 
     def _with_software(self, lower: str, software: Sequence[str]) -> str:

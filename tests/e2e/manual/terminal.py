@@ -23,7 +23,7 @@ _CONTROL_SEQUENCE = re.compile(r"\x1b7.*?\x1b8|\x1b\[[0-9;?]*[A-Za-z]|\r")
 _OVERWRITTEN_TEXT = re.compile(r"[^\n]*\r(?=[^\r\n])")
 
 
-def run_on_terminal(machine: Machine, command: str, answers: str) -> CommandResult:
+def run_on_terminal(machine: Machine, command: str, answers: str, timeout: float | None = None) -> CommandResult:
     """Run ``command`` in a root shell. Each prompt receives the next line of ``answers``, or else Enter."""
     controller, terminal = os.openpty()
     try:
@@ -31,7 +31,7 @@ def run_on_terminal(machine: Machine, command: str, answers: str) -> CommandResu
         redirections = f"<&{terminal} >&{terminal} 2>&{terminal} {terminal}>&-"
         script = f"{_ENVIRONMENT} setsid --ctty --wait bash -c {shlex.quote(command)} {redirections}"
         process = machine.spawn(*ROOT_SHELL, script, pass_fds=(terminal,))
-        output = _converse(process, controller, answers.splitlines())
+        output = _converse(process, controller, answers.splitlines(), timeout or TIMEOUT_SECONDS)
     finally:
         os.close(controller)
         os.close(terminal)
@@ -39,8 +39,8 @@ def run_on_terminal(machine: Machine, command: str, answers: str) -> CommandResu
     return CommandResult(TIMED_OUT if process.returncode is None else process.returncode, text.strip("\n"))
 
 
-def _converse(process: subprocess.Popen[bytes], controller: int, answers: list[str]) -> bytes:
-    output, deadline = b"", time.monotonic() + TIMEOUT_SECONDS
+def _converse(process: subprocess.Popen[bytes], controller: int, answers: list[str], timeout: float) -> bytes:
+    output, deadline = b"", time.monotonic() + timeout
     while time.monotonic() < deadline:
         exited = process.poll() is not None
         if select.select([controller], [], [], 0.05)[0]:

@@ -1,0 +1,1 @@
+"""Tests that protect whole applications on two Debian servers."""

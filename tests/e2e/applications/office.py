@@ -1,0 +1,79 @@
+"""Two Debian servers and a router. The first server already runs an application."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.e2e.applications.images import Software, bare, installed, wait_booted
+from tests.e2e.install.bare_machine import BareMachine, CommandResult
+from tests.e2e.manual.images import Images
+from tests.e2e.manual.servers import ADDRESSES, Servers
+from tests.e2e.manual.terminal import run_on_terminal
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.router import Router
+
+VIP = "192.0.2.125"
+COMMAND_SECONDS = 1200
+_ROUTER = "192.0.2.254"
+_NATIVE_DIRECTORIES = ("/etc", "/data", "/home", "/opt", "/root", "/usr/local", "/var")
+"""Only these can contain a replicated directory."""
+
+
+class Office(Servers):
+    """The servers n1 and n2, and the witness w if the test asks for one."""
+
+    def sh(self, name: str, command: str, answers: str = "", *, check: bool = True) -> CommandResult:
+        """Type a command at a terminal, and print the transcript. Each prompt gets a line of ``answers``."""
+        start = time.monotonic()
+        result = run_on_terminal(self[name].machine, f"cd; {command}", answers, COMMAND_SECONDS)
+        print(f"{name}# {command}\n{result.output}\n[{result.status}, {time.monotonic() - start:.0f} s]", flush=True)
+        assert not check or result.status == 0, f"{name}# {command}"
+        return result
+
+    def add(self, name: str, layers: str) -> None:
+        """Start to boot a server."""
+        host, address = int(ADDRESSES[name].split(".")[-1]), f"{ADDRESSES[name]}/24\n  gateway {_ROUTER}"
+        root = self.images.with_checkout(layers)
+        self.machines[name] = BareMachine(self.lab, name, host, root, address, "", _NATIVE_DIRECTORIES)
+
+    def pair(self) -> None:
+        """Create a cluster of n1 and n2 that fails over without a witness."""
+        nodes = f"--node n1={ADDRESSES['n1']} --node n2={ADDRESSES['n2']}"
+        result = self.type("n1", f"hasys init --cluster office {nodes} --policy gateway --profile wan", "y\ny")
+        assert result.status == 0, result.output
+        result = self.type("n2", re.findall(r"hasys join \S{20,}", result.output)[-1], "y")
+        assert result.status == 0, result.output
+
+
+@contextmanager
+def open_office(
+    images: Images, software: Software, *, second: Software | None = None, cluster: str = "pair"
+) -> Iterator[Office]:
+    """Yield an office whose n1 runs ``software``. n2 has ``second``, or else only hasys.
+
+    ``cluster`` is ``pair``, ``witness`` for three members with the default profile, or ``none`` for n1 alone.
+    """
+    layers = {"n1": installed(images, software)}
+    if cluster != "none":
+        layers["n2"] = installed(images, second) if second else bare(images, software)
+    if cluster == "witness":
+        layers["w"] = images.installed()
+    with lab_or_skip() as lab:
+        office = Office(lab, images)
+        Router(lab).machine.run("ip", "addr", "add", f"{_ROUTER}/24", "dev", "eth0")
+        for name, root in layers.items():
+            office.add(name, root)
+        for machine in office.machines.values():
+            wait_booted(machine)
+        try:
+            if cluster == "pair":
+                office.pair()
+            elif cluster == "witness":
+                office.create_cluster()
+            yield office
+        except Exception:
+            print(office.diagnostics())
+            raise

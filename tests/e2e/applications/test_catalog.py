@@ -1,0 +1,100 @@
+"""Protect each real application with one command, cut the power, and judge the result by the application's client."""
+
+import json
+import re
+import time
+
+import pytest
+
+from hasys.lab.shell import LabError, until
+from tests.e2e.applications.browser import Browser
+from tests.e2e.applications.catalog.base import JOB_TAG, Application
+from tests.e2e.applications.catalog.cacti import Cacti
+from tests.e2e.applications.catalog.mediawiki import MediaWiki
+from tests.e2e.applications.catalog.redmine import Redmine
+from tests.e2e.applications.catalog.request_tracker import RequestTracker
+from tests.e2e.applications.catalog.roundcube import Roundcube
+from tests.e2e.applications.catalog.tomcat import Tomcat
+from tests.e2e.applications.catalog.tryton import Tryton
+from tests.e2e.applications.catalog.wagtail import Wagtail
+from tests.e2e.applications.catalog.wordpress import WordPress
+from tests.e2e.applications.catalog.zabbix import Zabbix
+from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.manual.servers import ADDRESSES
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+APPLICATIONS = (WordPress, MediaWiki, Redmine, Zabbix, Roundcube, Tomcat, Cacti, RequestTracker, Tryton, Wagtail)
+WAIT_SECONDS = 180
+
+
+def wait_for(action, what):
+    """Repeat a client's action while the application starts."""
+    errors = []
+
+    def attempt():
+        try:
+            action()
+        except (LabError, AssertionError, ValueError, KeyError) as error:
+            errors.append(error)
+            return False
+        return True
+
+    try:
+        until(attempt, WAIT_SECONDS, what, every=2)
+    except TimeoutError as timeout:
+        raise timeout from errors[-1]
+
+
+def wait_for_data(application: Application, *keys: str) -> None:
+    wait_for(lambda: [application.verify(key) for key in keys], f"the client to find {keys}")
+
+
+def job_times(office: Office, node: str, event: str, since: float) -> list[float]:
+    lines = office[node].run(f"journalctl -q -t {JOB_TAG} --since @{since:.0f} -o json").output.splitlines()
+    entries = [json.loads(line) for line in lines if line.startswith("{")]
+    return [int(entry["__REALTIME_TIMESTAMP"]) / 1e6 for entry in entries if entry["MESSAGE"] == event]
+
+
+def assert_job_runs_once(office: Office, active: str, other: str, since: float) -> None:
+    """Wait for the next run of the job, and check all runs since the given time."""
+    now = time.time()
+    until(lambda: job_times(office, active, "succeeded", now), WAIT_SECONDS, f"the job on {active}", every=3)
+    minutes = [start // 60 for start in job_times(office, active, "started", since)]
+    assert len(minutes) == len(set(minutes))
+    assert job_times(office, other, "started", since) == []
+
+
+@pytest.mark.parametrize("kind", APPLICATIONS, ids=lambda kind: kind.__name__.lower())
+def test_application_survives_a_power_loss_and_is_given_back(images, kind):
+    with open_office(images, kind.software) as office:
+        browser = Browser(office.lab, ADDRESSES["n1"])
+        application = kind(browser)
+        wait_for(application.log_in, "the login")
+        application.store("unprotected")
+        wait_for_data(application, "unprotected")
+
+        transcript = office.sh("n1", f"hasys protect --address {VIP}", "y").output
+        assert len(re.findall(r"\[y/n\]", transcript, re.IGNORECASE)) == 1
+        (group,) = (item["name"] for item in office.status()["groups"])
+        browser.address = VIP
+        wait_for_data(application, "unprotected")
+        office.wait_redundant(group)
+        application.store("acknowledged")
+        office["n1"].power_off()
+        lost = time.time()
+        wait_for_data(application, "unprotected", "acknowledged")
+        print(f"the client has its data {time.time() - lost:.0f} s after the power loss", flush=True)
+        application.store("survivor")
+
+        office["n1"].power_on()
+        assert_job_runs_once(office, "n2", "n1", lost + 1)
+        office.wait_redundant(group)
+        office.sh("n1", f"hasys switchover {group} --to n1 --yes")
+        office.sh("n1", f"hasys unprotect {group} --yes")
+        returned = time.time()
+        browser.address = ADDRESSES["n1"]
+        wait_for_data(application, "survivor")
+        office.type("n1", "reboot")
+        wait_for_data(application, "unprotected", "acknowledged", "survivor")
+        assert_job_runs_once(office, "n1", "n2", returned)
