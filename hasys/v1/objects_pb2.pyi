@@ -351,6 +351,8 @@ class GroupSpec(_message.Message):
     MODULE_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     PLACEMENT_FIELD_NUMBER: _builtins.int
+    LOCAL_PATHS_FIELD_NUMBER: _builtins.int
+    LOCAL_UNITS_FIELD_NUMBER: _builtins.int
     mode: Global___GroupSpec.Mode.ValueType
     """Mirror: one node runs the group. Farm: all of its nodes run it and share the clients."""
     @_builtins.property
@@ -381,6 +383,14 @@ class GroupSpec(_message.Message):
     def placement(self) -> Global___GroupPlacement:
         """Keeps the group together with other groups, or apart from them."""
 
+    @_builtins.property
+    def local_paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The paths whose data intentionally stays on each node. hasys does not report them as unreplicated."""
+
+    @_builtins.property
+    def local_units(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The local services that the group may use although they do not move with it."""
+
     def __init__(
         self,
         *,
@@ -393,10 +403,12 @@ class GroupSpec(_message.Message):
         module: Global___Module | None = ...,
         drill: Global___DrillSchedule | None = ...,
         placement: Global___GroupPlacement | None = ...,
+        local_paths: _abc.Iterable[_builtins.str] | None = ...,
+        local_units: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "module", b"module", "network", b"network", "placement", b"placement"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "mode", b"mode", "module", b"module", "needs", b"needs", "network", b"network", "nodes", b"nodes", "placement", b"placement"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "local_paths", b"local_paths", "local_units", b"local_units", "mode", b"mode", "module", b"module", "needs", b"needs", "network", b"network", "nodes", b"nodes", "placement", b"placement"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -562,6 +562,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
             return msg("feature.admin_ceiling", "the ceiling admin"), cluster_level.ADMIN_CEILING
         case "Fencing" if obj.fencing.spec.levels:
             return msg("feature.fencing_levels", "fencing in levels"), cluster_level.MIGRATION_LEVEL
+        case "Group" if obj.group.spec.local_paths or obj.group.spec.local_units:
+            return msg("feature.local_paths", "a group with localPaths or localUnits"), cluster_level.APPLICATIONS
         case "Group" if obj.group.spec.HasField("placement"):
             return msg("feature.group_placement", "a placement rule"), cluster_level.MIGRATION_LEVEL
         case "Group" if obj.group.spec.drill.from_backup:
