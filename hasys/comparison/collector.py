@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Collection, Mapping
+import time
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from hasys.comparison import processes
 from hasys.comparison.config_text import Digester, significant_lines
+from hasys.comparison.coverage import Coverage, GroupState
 from hasys.comparison.discovery import Discovery
 from hasys.comparison.examination import Examiner, Fact, References
+from hasys.comparison.group_records import GroupRecords
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
+from hasys.comparison.write_watch import UNKNOWN_WRITER, WriteWatch
 from hasys.model.value_class import value_class
 from hasys.util import commands
 
@@ -29,6 +34,8 @@ class GroupRequest:
     requirements: Requirements
     keys: tuple[str, ...] = ()
     """The keys that any node has discovered."""
+    state: GroupState | None = None
+    """If set, the collection also looks for data, users and services outside the group."""
 
 
 @value_class
@@ -51,15 +58,41 @@ class _RuntimeFindings:
 class Collector:
     """Discovers and examines the dependencies of groups. Only one thread may use it at a time."""
 
-    def __init__(self, machine: Machine, identities: Collection[str]) -> None:
-        """``identities`` are this node's name and addresses, which may appear in otherwise identical files."""
+    def __init__(
+        self,
+        machine: Machine,
+        identities: Collection[str],
+        data_dir: Path | None = None,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        """``identities`` are this node's name and addresses, which may appear in otherwise identical files.
+
+        The findings that must survive a restart are kept in ``data_dir``.
+        """
         self._machine = machine
         self._identities = identities
         self._findings: dict[str, _RuntimeFindings] = {}
+        self._clock = clock
+        self._own_paths = (str(data_dir),) if data_dir else ()
+        self._records = GroupRecords(data_dir / "comparison.json" if data_dir else None)
+        self._coverages: dict[str, Coverage] = {}
+        """The coverage of each group by its UID."""
+        self._watch = WriteWatch(machine.root)
+
+    def close(self) -> None:
+        """Stop watching writes until the next collection."""
+        self._watch.close()
 
     def has_changed(self) -> bool:
-        """Return whether a file or a setting that the last collection read has changed."""
-        return self._machine.has_changed()
+        """Return whether a file or a setting that the last collection read has changed, or new data was found."""
+        return self._receive_writes() or self._machine.has_changed()
+
+    def _receive_writes(self) -> bool:
+        files, has_lost = self._watch.take()
+        unknown, has_findings = files.get(UNKNOWN_WRITER, {}), False
+        for uid, coverage in self._coverages.items():
+            has_findings |= coverage.receive_writes(files.get(uid, {}), unknown, has_lost, self._clock())
+        return has_findings
 
     def collect(self, requests: Mapping[str, GroupRequest], digest_key: bytes) -> dict[str, GroupResult]:
         """Return the facts of each group. Raise ``OSError`` if ``rpm`` fails."""
@@ -68,7 +101,16 @@ class Collector:
         host = socket.gethostname()
         identities = {*self._identities, host, host.partition(".")[0], machine.read_text("/etc/machine-id").strip()}
         packages = open_database(machine)
-        examiner = Examiner(machine, packages, Digester(digest_key, tuple(sorted(identities - {"", "localhost"}))))
+        digester = Digester(digest_key, tuple(sorted(identities - {"", "localhost"})))
+        states = {request.state.uid: request.state for request in requests.values() if request.state}
+        examiner = Examiner(machine, packages, digester, reports_validity=bool(states))
+        self._coverages = {
+            uid: self._coverages.get(uid) or Coverage(machine, self._records.get(uid), state, self._own_paths)
+            for uid, state in states.items()
+        }
+        self._receive_writes()
+        for uid, coverage in self._coverages.items():
+            coverage.begin_pass(states[uid])
         self._findings = {
             name: findings
             for name, findings in self._findings.items()
@@ -78,6 +120,9 @@ class Collector:
             return {name: self._collect_group(name, request, examiner) for name, request in requests.items()}
         finally:
             packages.end_pass()
+            self._records.save(states)
+            watched = {uid: coverage.cgroups for uid, coverage in self._coverages.items() if coverage.cgroups}
+            self._watch.watch(watched, machine.managed_paths)
 
     def _collect_group(self, name: str, request: GroupRequest, examiner: Examiner) -> GroupResult:
         if not request.requirements.runs_programs:
@@ -91,8 +136,14 @@ class Collector:
                 findings.references = self._read_managed_configuration(discovery.managed_configuration)
         discovery.add_usage(findings.usage)
         discovery.add_references(findings.references)
+        coverage = self._coverages[request.state.uid] if request.state else None
+        if coverage is not None:
+            discovery.add_named_directories(findings.references)
+            coverage.discover(discovery, request.requirements, pids, self._clock())
         keys = list(dict.fromkeys([*discovery.keys, *request.keys]))[:MAX_FACTS]
         examined = {key: examiner.examine(key, is_running=bool(pids)) for key in keys}
+        if coverage is not None:
+            examined |= {key: fact for key in keys if (fact := coverage.examine(key, examiner)) is not None}
         facts = {key: fact for key, fact in examined.items() if fact is not None}
         return GroupResult(facts, {key: is_required for key, is_required in discovery.keys.items() if key in facts})
 

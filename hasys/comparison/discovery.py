@@ -17,7 +17,7 @@ from hasys.comparison.config_text import significant_lines
 from hasys.comparison.examination import LIMIT_SETTING, Examiner, References
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Location, is_below, is_remote
-from hasys.comparison.processes import ProcessUsage
+from hasys.comparison.processes import ProcessUsage, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.units import Unit, read_unit
 
@@ -64,6 +64,8 @@ _APPLICATION_DATA = frozenset(
 _COMMAND_WORD = re.compile(r"(?:^|[;|&(]|\b(?:exec|then|do|if))\s*([a-z][\w.+-]+)(?=\s|$)", re.MULTILINE)
 _DYNAMIC_IDS = range(61184, 65520)
 """The IDs that systemd allocates to a service for as long as it runs."""
+_PAM_WITHOUT_LOGINS = re.compile(r"cron|at$|sudo|util-linux|systemd|samba|postgresql|mariadb|mysql")
+"""The packages that have a PAM configuration, but do not check the passwords of system users by default."""
 _SHELLS = ("sh", "bash", "dash")
 _SYSTEMD_DIRECTORIES = {"StateDirectory": "/var/lib", "LogsDirectory": "/var/log"}
 
@@ -77,6 +79,11 @@ class Discovery:
         """The cgroups in which the group's processes run."""
         self.managed_configuration: set[str] = set()
         """The paths in /etc that were not entered because hasys replicates them."""
+        self.named_directories: dict[str, int] = {}
+        """The owner of each directory that the configuration names and that no package provides."""
+        self.unit_uids: set[int] = set()
+        self.has_logins = False
+        """Whether a service can check the passwords of system users."""
         self._examiner, self._machine, self._packages = examiner, examiner.machine, examiner.packages
         self._requirements = requirements
         self._visited: set[tuple[str, str]] = set()
@@ -143,6 +150,21 @@ class Discovery:
         for name in references.users:
             self._add_user(name)
 
+    def add_named_directories(self, references: References) -> None:
+        """Note the directories that a configuration names."""
+        for location in map(self._locate, references.paths):
+            if location is not None and location.entry is not None and location.is_directory:
+                path = location.path
+                is_software = is_below(path, "/etc", "/usr/share", "/usr/lib", "/usr/local/etc", "/usr/local/lib")
+                if not is_software and (is_below(path, "/var/www", "/srv") or not self._packages.owner_of(path)):
+                    self.named_directories[path] = location.entry.uid
+
+    def add_account(self, name: str) -> None:
+        """Add a user who owns replicated files or logs in to a service."""
+        self._add_user(name)
+        if self.has_logins:
+            self._add(f"password:{name}")
+
     def _add(self, key: str, *, is_required: bool = True) -> None:
         if (key in self.keys or len(self.keys) < MAX_KEYS) and key.isprintable():
             self.keys[key] = self.keys.get(key, False) or (is_required and key not in self._shared_keys)
@@ -171,7 +193,7 @@ class Discovery:
         unit = read_unit(self._machine, name)
         if not unit.files or unit.is_masked:
             return
-        self.cgroups += [f"*.slice/{name}", f"*.slice/*.slice/{name}"]
+        self.cgroups += list_unit_cgroups(name)
         for setting, base in _SYSTEMD_DIRECTORIES.items():
             self._created_at_start += (f"{base}/{word.partition(':')[0]}" for word in unit.words(setting))
         self._add_service_package(self._packages.owner_of(unit.files[0]))
@@ -182,6 +204,8 @@ class Discovery:
                 self._add(f"unit:{other}")
         for user in unit.words("User"):
             self._add_user(user)
+            if account := self._machine.user(user):
+                self.unit_uids.add(account.uid)
         for group in unit.words("Group", "SupplementaryGroups"):
             self._add_group(group)
         for path in unit.words("EnvironmentFile"):
@@ -283,6 +307,7 @@ class Discovery:
         for path in self._packages.files_of(name):
             if not path.startswith("/etc/"):
                 continue
+            self.has_logins |= path.startswith("/etc/pam.d/") and not _PAM_WITHOUT_LOGINS.match(name)
             if not _SHARED_DIRECTORIES.match(path):
                 self._add_configuration("/".join(path.split("/")[:3]))
             elif self._machine.locate(path).is_file and is_below(path, *_SERVICE_FILES):
@@ -337,6 +362,8 @@ class Discovery:
             self._add(f"file:{path}")
             content = self._examiner.read_content(path, location)
             self.add_references(content.references, depth, only_etc=bool(content.interpreter))
+            if not content.interpreter and is_below(path, "/etc", "/usr/local/etc"):
+                self.add_named_directories(content.references)
         elif location.is_directory and path != "/etc" and not _SHARED_DIRECTORIES.match(path):
             self._add(f"directory:{path}")
             for file in self._walk(path):

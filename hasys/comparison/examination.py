@@ -18,11 +18,12 @@ from pathlib import Path
 
 from hasys.comparison import processes, system_settings
 from hasys.comparison.config_text import Digester, find_paths, parse_settings, significant_lines
+from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_remote
 from hasys.comparison.packages import PackageDatabase, hash_file
 from hasys.comparison.units import read_unit
-from hasys.model.difference_rules import DEFAULT, UNLIMITED
+from hasys.model.difference_rules import DEFAULT, NO_PASSWORD, UNLIMITED
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
 from hasys.util import certificate_validity
@@ -83,15 +84,19 @@ class FileContent:
     references: References = References()
     interpreter: tuple[str, ...] = ()
     """The words of a script's first line."""
-    expires: float | None = None
-    """For a certificate, the end of its validity in seconds since 1970."""
+    validity: certificate_validity.Validity | None = None
+    """The validity period, if the file is a certificate."""
 
 
 class Examiner:
     """Examines keys during one pass."""
 
-    def __init__(self, machine: Machine, packages: PackageDatabase, digester: Digester) -> None:
-        self.machine, self.packages, self._digester = machine, packages, digester
+    def __init__(
+        self, machine: Machine, packages: PackageDatabase, digester: Digester, *, reports_validity: bool = False
+    ) -> None:
+        """``reports_validity`` adds the dates of certificates, which an older leader would take for a difference."""
+        self._reports_validity = reports_validity
+        self.machine, self.packages, self.digester = machine, packages, digester
         self._handlers: Mapping[str, Callable[[str], Fact | None]] = {
             "package": self._examine_package,
             "unit": self._examine_unit,
@@ -102,6 +107,7 @@ class Examiner:
             "library": self._examine_binary,
             "mount": self._examine_mount,
             "user": lambda name: _fact(groups=",".join(user.groups) if (user := machine.user(name)) else None),
+            "password": self._examine_password,
             "uid": lambda name: _fact(value=user.uid if (user := machine.user(name)) else None),
             "group": lambda name: _fact(value=None if machine.group_id(name) is None else "exists"),
             "gid": lambda name: _fact(value=machine.group_id(name)),
@@ -131,6 +137,12 @@ class Examiner:
         unmet = self.packages.first_unmet_dependency(package)
         return _fact(version=package.version, state=package.state or None, unmet=unmet or None)
 
+    def _examine_password(self, name: str) -> Fact:
+        password = read_password_hashes(self.machine).get(name)
+        if password is None:
+            return Fact()
+        return _fact(value=self.digester.digest("password", name, password) if password else NO_PASSWORD)
+
     def _examine_system(self, name: str) -> Fact | None:
         setting = system_settings.SYSTEM_SETTINGS.get(name)
         return _fact(value=setting[0](self.machine)) if setting else None
@@ -143,10 +155,10 @@ class Examiner:
             setting: values for setting, values in unit.settings.items() if not LIMIT_SETTING.fullmatch(setting)
         }
         lines = [f"{setting}={value}" for setting, values in sorted(settings.items()) for value in values]
-        attributes = {"type": "loaded", **self._digester.describe_lines(name, lines)}
+        attributes = {"type": "loaded", **self.digester.describe_lines(name, lines)}
         if all(self.packages.matches_package(path) for path in unit.files):
             attributes["packaged"] = "yes"
-        return Fact(attributes, self._digester.describe_settings(name, settings, is_public=True))
+        return Fact(attributes, self.digester.describe_settings(name, settings, is_public=True))
 
     def _examine_limit(self, name: str) -> Fact | None:
         unit_name, _, setting = name.rpartition("/")
@@ -194,8 +206,10 @@ class Examiner:
         content = self.read_content(path, location)
         if self.packages.matches_package(location.path):
             attributes["packaged"] = "yes"
-        if content.expires is not None and content.expires < time.time():
-            attributes["expired"] = time.strftime("%Y-%m-%d", time.gmtime(content.expires))
+        if (validity := content.validity) is not None and validity.not_after < time.time():
+            attributes["expired"] = time.strftime("%Y-%m-%d", time.gmtime(validity.not_after))
+        if validity is not None and self._reports_validity:
+            attributes |= {"not_before": str(int(validity.not_before)), "not_after": str(int(validity.not_after))}
         return Fact({**attributes, **content.fact.attributes}, content.fact.settings)
 
     def _examine_binary(self, path: str) -> Fact | None:
@@ -223,11 +237,11 @@ class Examiner:
 
     def read_content(self, path: str, location: Location) -> FileContent:
         """Return the content of the regular file that ``path`` leads to."""
-        purpose = "content", path, self._digester
+        purpose = "content", path, self.digester
         return self.machine.derive(purpose, location.path, lambda: self._read_content(path, location))
 
     def _read_content(self, path: str, location: Location) -> FileContent:
-        digester, signature = self._digester, self.machine.signature(location.path)
+        digester, signature = self.digester, self.machine.signature(location.path)
         size = signature[1] if signature else 0
         data = self.machine.read_bytes(location.path) if size <= MAX_TEXT_BYTES else b"\0"
         if b"\0" in data:
@@ -246,17 +260,17 @@ class Examiner:
         return FileContent(Fact(digester.describe_lines(path, lines), settings), References.of(lines), interpreter)
 
     def _read_pem(self, path: str, location: Location, text: str) -> FileContent:
-        attributes = {"content": self._digester.digest(path, "".join(text.split()))}
+        attributes = {"content": self.digester.digest(path, "".join(text.split()))}
         if "PRIVATE KEY-----" in text:
             attributes |= {"secret": "yes"}
         file = Path(self.machine.root + location.path)
         try:
-            expires, names = certificate_validity.read_validity(file).not_after, certificate_validity.read_names(file)
+            validity, names = certificate_validity.read_validity(file), certificate_validity.read_names(file)
         except ConfigRefused:
             return FileContent(Fact(attributes))
-        attributes["names"] = self._digester.digest(*sorted(set(names)))
-        attributes["portable_names"] = self._digester.digest(*sorted(set(map(self._digester.make_portable, names))))
-        return FileContent(Fact(attributes), expires=expires)
+        attributes["names"] = self.digester.digest(*sorted(set(names)))
+        attributes["portable_names"] = self.digester.digest(*sorted(set(map(self.digester.make_portable, names))))
+        return FileContent(Fact(attributes), validity=validity)
 
 
 def _fact(**attributes: object) -> Fact:

@@ -176,6 +176,11 @@ class Machine:
                 current = candidate
         return Location(current or "/", self.observe(_read_entry, current or "/"))
 
+    @property
+    def managed_paths(self) -> frozenset[str]:
+        """The paths that hasys mounts or writes, as they were given and without symbolic links."""
+        return frozenset(self._managed)
+
     def is_managed(self, path: str) -> bool:
         """Return whether hasys mounts or writes a path, or a directory above it."""
         return is_below(path, *self._managed)

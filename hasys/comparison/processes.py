@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import stat
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import islice, takewhile
@@ -12,9 +13,11 @@ from pathlib import Path
 
 from hasys.comparison.machine import Machine, read_virtual_file
 from hasys.linux import cgroup
+from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
 
 MAX_PROCESSES, MAX_DESCRIPTORS = 40, 200
 """The number of processes, and of file descriptors in each, that are inspected. Workers resemble each other."""
+MAX_WRITERS = 300
 _EXECUTABLE_MAPPING = re.compile(r"^\S+ r-x\S \S+ \S+ \S+ +(/.*?)(?: \(deleted\))?$", re.MULTILINE)
 _UID = re.compile(r"^Uid:\s+\d+\s+(\d+)", re.MULTILINE)
 _LISTEN = "0A"
@@ -34,14 +37,63 @@ class ProcessUsage:
 
 def find_processes(machine: Machine, cgroups: Iterable[str]) -> list[int]:
     """Return the processes in the cgroups, which are relative to the cgroup file system."""
-    hierarchies = [
-        point
-        for point, mount in machine.mounts.items()
+    return _list_members(machine.mounts.values(), cgroups, machine.root)
+
+
+def list_members(cgroups: Iterable[str]) -> list[int]:
+    """Return the processes in the cgroups, for a caller that has no ``Machine``."""
+    return _list_members(parse_mountinfo(read_virtual_file(MOUNTINFO_PATH)), cgroups, "")
+
+
+def _list_members(mounts: Iterable[Mount], cgroups: Iterable[str], root: str) -> list[int]:
+    hierarchies = {
+        mount.point
+        for mount in mounts
         if mount.type == "cgroup2" or (mount.type == "cgroup" and cgroup.LEGACY_NAME in mount.options)
-    ]
+    }
     return sorted(
-        {pid for path in cgroups for point in hierarchies for pid in cgroup.processes(f"{machine.root}{point}/{path}")}
+        {pid for path in cgroups for point in hierarchies for pid in cgroup.processes(f"{root}{point}/{path}")}
     )
+
+
+def list_unit_cgroups(unit: str) -> tuple[str, ...]:
+    """Return the patterns for the cgroup of a systemd unit."""
+    return f"*.slice/{unit}", f"*.slice/*.slice/{unit}"
+
+
+def compile_cgroups(cgroups: Iterable[str]) -> re.Pattern[str]:
+    """Return a pattern that is found in /proc/PID/cgroup if the process is in one of the cgroups or below it."""
+    paths = (re.escape(path.strip("/")).replace(r"\*", r"[^/\n]*").replace(r"\?", "[^/]") for path in cgroups)
+    return re.compile(rf"/({'|'.join(paths) or '(?!)'})(/| \(deleted\)|$)", re.MULTILINE)
+
+
+def read_uid(directory: str) -> int:
+    """Return the effective user of the process with this directory in /proc, or 0 if it has exited."""
+    return int(match[1]) if (match := _UID.search(read_virtual_file(f"{directory}/status"))) else 0
+
+
+def inspect_writers(machine: Machine, pids: Iterable[int]) -> tuple[set[str], set[int]]:
+    """Return the files that the processes have open for writing, and their users. Containers are skipped."""
+    files, uids, seen = set[str](), set[int](), set[tuple[str, int]]()
+    for pid in islice(pids, MAX_WRITERS):
+        directory = f"{machine.root}/proc/{pid}"
+        with contextlib.suppress(OSError):
+            program, uid = os.readlink(f"{directory}/exe"), read_uid(directory)
+            # The link is read first, because a process can have its root in a replicated directory, which may hang.
+            if (program, uid) in seen or os.readlink(f"{directory}/root") != (machine.root or "/"):
+                continue
+            if not os.path.samefile(f"{directory}/root", machine.root or "/"):
+                continue
+            seen.add((program, uid))
+            uids.add(uid)
+            with os.scandir(f"{directory}/fd") as descriptors:
+                for descriptor in islice(descriptors, MAX_DESCRIPTORS):
+                    with contextlib.suppress(OSError):
+                        # Standard output and standard error are logs, whatever their names are.
+                        is_log, target = descriptor.name in ("1", "2"), os.readlink(descriptor.path)
+                        if target[0] == "/" and not is_log and os.lstat(descriptor.path).st_mode & stat.S_IWUSR:
+                            files.add(target)
+    return files, uids
 
 
 def inspect_processes(machine: Machine, pids: Iterable[int]) -> ProcessUsage:
@@ -51,7 +103,7 @@ def inspect_processes(machine: Machine, pids: Iterable[int]) -> ProcessUsage:
         directory = f"{machine.root}/proc/{pid}"
         with contextlib.suppress(OSError):  # The process has exited.
             program = os.readlink(f"{directory}/exe").removesuffix(" (deleted)")
-            uid = int(match[1]) if (match := _UID.search(read_virtual_file(f"{directory}/status"))) else 0
+            uid = read_uid(directory)
             if (program, uid) in seen or not os.path.samefile(f"{directory}/root", machine.root or "/"):
                 continue
             seen.add((program, uid))

@@ -51,10 +51,20 @@ class Requirements:
     """Whether files move between the nodes with their numeric owners."""
     uses_any_locale: bool = False
     """Whether the data can refer to a locale that no configuration names, as a database does."""
+    replicating_users: tuple[str, ...] = ()
+    """The users whose files a database replicates for hasys."""
+    replicates_itself: bool = False
+    """Whether a program replicates data in places that hasys does not know."""
 
     def __add__(self, other: Requirements) -> Requirements:
         pairs = {field.name: (getattr(self, field.name), getattr(other, field.name)) for field in fields(self)}
         return Requirements(**{name: a | b if isinstance(a, bool) else a + b for name, (a, b) in pairs.items()})
+
+    @property
+    def keeps_data(self) -> bool:
+        """Whether the group relies on hasys for its data, so that data in any other place would be left behind."""
+        has_application = bool(self.units or self.services)
+        return has_application and (self.shares_files or bool(self.replicating_users)) and not self.replicates_itself
 
     @property
     def runs_programs(self) -> bool:

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
+from datetime import UTC, datetime, timedelta
 
+from hasys.model import coverage_advice
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.package_versions import compare_versions
 from hasys.model.value_class import value_class
@@ -17,8 +19,15 @@ from hasys.model.value_class import value_class
 PRIVATE_PREFIX = "#"
 """Marks the value of a setting as a digest."""
 UNLIMITED, DEFAULT = "infinity", "default"
+NO_PASSWORD = "none"  # noqa: S105  # It stands for the lack of one.
+COVERAGE_PREFIXES = ("data:", "service:")
+"""The keys of what an application has outside its group. The remedy changes the group, not a node."""
+VALIDITY = ("not_before", "not_after")
+"""The attributes with the dates of a certificate, in seconds since 1970."""
+_RENEWAL_FRACTION = 0.1
+"""Certificates whose ends are closer than this part of their lifetime were issued together, one for each node."""
 MAX_NAMED_SETTINGS = 4
-_CONTENT = ("content", "portable", "packaged", "names", "portable_names")
+_CONTENT = ("content", "portable", "packaged", "names", "portable_names", *VALIDITY)
 """The attributes that describe a file's content. A ``portable`` digest leaves out the node's names and addresses."""
 _SUFFIXES = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _MEMORY_TOLERANCE = 0.9
@@ -51,8 +60,12 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
     """Return whether two nodes have the same dependency, apart from their own names and addresses."""
     if first == second:
         return True
-    if key.startswith(("uid:", "gid:")) and not (first and second):
+    if key.startswith(("uid:", "gid:", "password:")) and not (first and second):
         return True  # The key of the user or group reports that it is missing.
+    if key.startswith("password:"):
+        return first.get("value") == second.get("value")
+    if key.startswith("data:") and "files" in first:
+        return first["files"] == second.get("files")
     if key == "system:memory":
         low, high = sorted(_as_number(attributes.get("value", "")) or 0.0 for attributes in (first, second))
         return low >= high * _MEMORY_TOLERANCE
@@ -61,11 +74,16 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
     )
 
 
-def assess(key: str, active: NodeFact, standby: NodeFact) -> Assessment | None:
+def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") -> Assessment | None:
     """Describe how the Standby differs from the Active in one dependency, or return None if it does not."""
     if are_equivalent(key, active.attributes, standby.attributes):
         return None
-    kind = key.partition(":")[0]
+    kind, _, name = key.partition(":")
+    if kind == "data":
+        return _assess_data(group, name, active, standby)
+    if kind == "service":
+        user = active if active.attributes else standby
+        return Assessment(coverage_advice.describe_outside_service(group, name, user.node, user["group"]), True)
     if not standby.attributes:
         return Assessment(msg("difference.missing", "missing on {node}", node=standby.node), not _is_empty(active))
     if not active.attributes:
@@ -148,6 +166,33 @@ def _assess_user(active: NodeFact, standby: NodeFact) -> Assessment:
     lacks_group = bool(set(active["groups"].split(",")) - set(standby["groups"].split(",")))
     groups = _contrast_attribute("groups", active, standby)
     return Assessment(msg("difference.groups", "groups {values}", values=groups), lacks_group)
+
+
+def _assess_password(active: NodeFact, standby: NodeFact) -> Assessment:
+    """Assess different hashes. They may be those of the same password, if it was set on each node."""
+    ours, theirs = (_as_number(fact["changed"]) or 0.0 for fact in (active, standby))
+    if standby["value"] == NO_PASSWORD:
+        return Assessment(msg("difference.no_password", "no usable password on {node}", node=standby.node), True)
+    if ours == theirs:
+        return Assessment(msg("difference.password_hash", "the password was set separately on each node"), False)
+    node = active.node if ours > theirs else standby.node
+    message = msg("difference.password_changed", "the password was last changed on {node}", node=node)
+    return Assessment(message, ours > theirs)
+
+
+def _assess_data(group: str, path: str, active: NodeFact, standby: NodeFact) -> Assessment:
+    """Assess a path in which the group has ``written``, or which its configuration names and which has ``files``."""
+    for fact in (active, standby):
+        if fact["type"] == "file":
+            return Assessment(coverage_advice.describe_single_file(group, path, fact.node), is_breaking=True)
+    if not standby.attributes:
+        return Assessment(coverage_advice.describe_unreplicated(group, path, active.node), is_breaking=True)
+    if standby["written"] or not active.attributes:
+        message = coverage_advice.describe_left_behind(group, path, active.node, standby.node)
+        return Assessment(message, bool(standby["written"] or standby["named"]))
+    # Software that was installed on each node before the protection differs in harmless ways.
+    is_breaking = bool(active["written"]) or "later" in (active["named"], standby["named"])
+    return Assessment(coverage_advice.describe_divided(group, path, active.node, standby.node), is_breaking)
 
 
 def _assess_port(active: NodeFact, standby: NodeFact) -> Assessment:
@@ -235,7 +280,7 @@ def _assess_content(active: NodeFact, standby: NodeFact) -> Assessment:
         if not any(active[name] and active[name] == standby[name] for name in ("names", "portable_names")):
             message = msg("difference.certificate_names", "the certificates have different names or types of issuer")
             return Assessment(message, is_breaking=True)
-        return Assessment(msg("difference.certificate", "another certificate for the same names"), is_breaking=False)
+        return _assess_renewal(active, standby)
     if active["secret"] and standby["secret"]:
         return Assessment(msg("difference.private_key", "another private key"), is_breaking=False)
     if active["packaged"] and standby["packaged"]:
@@ -245,6 +290,29 @@ def _assess_content(active: NodeFact, standby: NodeFact) -> Assessment:
     if len(names) > MAX_NAMED_SETTINGS:
         parts.append(msg("difference.more_settings", "{count} more settings", count=len(names) - MAX_NAMED_SETTINGS))
     return Assessment(join_texts("; ", parts) or msg("difference.content", "the content differs"), is_breaking=True)
+
+
+def _assess_renewal(active: NodeFact, standby: NodeFact) -> Assessment:
+    """Assess two certificates for the same names. A certificate that names its node is renewed on each node."""
+    for new, old in ((active, standby), (standby, active)) if active["names"] == standby["names"] else ():
+        start, end, new_end = (_as_number(text) for text in (old["not_before"], old["not_after"], new["not_after"]))
+        if start is not None and end and new_end and new_end - end > (end - start) * _RENEWAL_FRACTION:
+            message = msg(
+                "difference.certificate_renewed",
+                "the certificate was renewed on {node}; the one on {other} is valid until {date}",
+                node=new.node,
+                other=old.node,
+                date=_format_date(end),
+            )
+            return Assessment(message, new is active)
+    return Assessment(msg("difference.certificate", "another certificate for the same names"), is_breaking=False)
+
+
+def _format_date(seconds: float) -> str:
+    try:
+        return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)).date().isoformat()
+    except OverflowError:
+        return str(seconds)
 
 
 def _describe_setting(name: str, active: NodeFact, standby: NodeFact) -> str:
@@ -260,6 +328,7 @@ def _describe_setting(name: str, active: NodeFact, standby: NodeFact) -> str:
 _RULES: Mapping[str, Callable[[NodeFact, NodeFact], Assessment]] = {
     "package": _assess_package,
     "user": _assess_user,
+    "password": _assess_password,
     "limit": _assess_limit,
     "port": _assess_port,
     "mount": _assess_mount,

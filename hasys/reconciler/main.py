@@ -235,7 +235,7 @@ class Agent(Components):
         """Start all components. The local addresses are read first, because the other components rely on them."""
         await self.addresses.refresh_with_retry()
         node, cache, store = self.node, self.cache, self.store
-        collector = Collector(Machine(), (node, *self.config.me.addresses))
+        collector = Collector(Machine(), (node, *self.config.me.addresses), self.config.data_dir)
         self.start(self.addresses, self._connection_holds, self.queue, self.guard, self.reporter, self.outputs)
         self.start(self._disk_cache, self.guard_reporter, self.member_sender, self.policy, self.standby_sender)
         self.start(self.monitors, self.readiness, self.networks, self._adoptions, self._supervision)

@@ -8,12 +8,13 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from hasys.model.coded_messages import msg
-from hasys.model.difference_rules import NodeFact, assess
+from hasys.model.difference_rules import COVERAGE_PREFIXES, VALIDITY, NodeFact, assess
+from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
 
 BREAKING, NOTABLE = "Breaking", "Notable"
 MAX_SUMMARY_CHARS = 240
-_KIND_ORDER = ("package", "unit", "user", "group", "uid", "gid", "mount", "program", "library")
+_KIND_ORDER = ("service", "data", "package", "unit", "user", "group", "uid", "gid", "mount", "program", "library")
 """The kinds that are listed first, because one of their differences often causes many others."""
 
 
@@ -55,13 +56,13 @@ def evaluate(group: pb.Group) -> list[NodeDifference]:
     acceptances = {acceptance.key: acceptance for acceptance in comparison.acceptances}
     result = []
     for difference in comparison.differences:
-        if active not in difference.nodes:
+        if active not in difference.nodes or _is_left_local(group.spec, difference.key):
             continue
         facts = {
             node: NodeFact(node, dict(fact.attributes), dict(fact.settings)) for node, fact in difference.nodes.items()
         }
         for node in members & facts.keys() - {active}:
-            if assessment := assess(difference.key, facts[active], facts[node]):
+            if assessment := assess(difference.key, facts[active], facts[node], group.metadata.name):
                 acceptance = acceptances.get(difference.key)
                 if acceptance is not None and not _covers(acceptance, difference, (active, node)):
                     acceptance = None
@@ -79,13 +80,25 @@ def key_order(key: str) -> tuple[int, str]:
     return _KIND_ORDER.index(kind) if kind in _KIND_ORDER else len(_KIND_ORDER), key
 
 
+def _is_left_local(spec: pb.GroupSpec, key: str) -> bool:
+    """Return whether the spec ignores a path or a service. A node that is down cannot withdraw its fact."""
+    kind, _, name = key.partition(":")
+    if kind == "data":
+        return any(is_within(name, path) for path in spec.local_paths)
+    return kind == "service" and name in spec.local_units
+
+
 def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, nodes: Iterable[str]) -> bool:
+    if difference.key.startswith(COVERAGE_PREFIXES):
+        return True  # These facts change with every move of the group.
     return all(acceptance.fingerprints.get(node) == fact_fingerprint(difference.nodes[node]) for node in nodes)
 
 
 def fact_fingerprint(fact: pb.Fact) -> str:
-    """Return a short identifier of a fact. The settings are left out, because the content's digest covers them."""
-    return _fingerprint(sorted(item for item in fact.attributes.items() if not item[0].startswith("portable")))
+    """Return a short identifier of a fact. Settings and dates are left out, because the digest covers them."""
+    return _fingerprint(
+        sorted(item for item in fact.attributes.items() if not item[0].startswith(("portable", *VALIDITY)))
+    )
 
 
 def difference_fingerprint(difference: pb.Difference) -> str:
@@ -115,6 +128,11 @@ def _summarize_node(differences: Sequence[NodeDifference]) -> str:
         key=first.key,
         detail=first.message[:MAX_SUMMARY_CHARS],
     )
+    if first.key.startswith(COVERAGE_PREFIXES):  # The message is complete, and its commands must not be cut off.
+        more = msg(
+            "difference.coverage_more", "{message} ({count} more)", message=first.message, count=len(differences) - 1
+        )
+        return more if len(differences) > 1 else first.message
     if len(differences) == 1:
         return summary
     return msg("difference.summary_more", "{summary} and in {count} more", summary=summary, count=len(differences) - 1)

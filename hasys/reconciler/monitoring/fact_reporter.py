@@ -17,6 +17,7 @@ from anyio import to_thread
 
 from hasys.api.schema.kinds import resource_kind
 from hasys.comparison.collector import Collector, GroupRequest, GroupResult
+from hasys.comparison.coverage import GroupState
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError
@@ -88,6 +89,8 @@ class FactReporter:
         """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``."""
         requirements = self._current_requirements()
         if not requirements:
+            if self._results:
+                await self._run_in_thread(self._collector.close)
             self._reports, self._results, self._keys, self._sent, self._inputs = {}, {}, {}, {}, None
             return
         if not self._digest_key:
@@ -125,7 +128,7 @@ class FactReporter:
                 total += Requirements(managed_paths=(path,))
             if getattr(resource.spec, "promotable", False):  # The unpromoted instance listens on the same ports.
                 replicas = f"{self._groups_cgroup.rpartition('/')[0]}/{REPLICAS_DIR}"
-                total += Requirements(cgroups=(f"{replicas}/{name}/{resource.metadata.name}",))
+                total += Requirements(cgroups=(f"{replicas}/{name}/{resource.metadata.name}",), replicates_itself=True)
             total += implementation_of(resource).requirements(resource)
         for _, monitor in sorted(self._cache.monitors(name).items()):
             if monitor.spec.HasField("script"):
@@ -137,8 +140,11 @@ class FactReporter:
         if self._cpu_credit < 0:
             return
         self._keys = {name: keys for name, keys in self._keys.items() if name in requirements}
+        unit_groups = {unit: name for name, required in requirements.items() for unit in required.units}
         requests = {
-            name: GroupRequest(required, tuple(self._keys[name].keys) if name in self._keys else ())
+            name: GroupRequest(
+                required, tuple(self._keys[name].keys) if name in self._keys else (), self._state_of(name, unit_groups)
+            )
             for name, required in requirements.items()
         }
         groups = [self._cache.groups[name] for name in requests if name in self._cache.groups]
@@ -147,6 +153,32 @@ class FactReporter:
         if is_due or await self._run_in_thread(self._collector.has_changed):
             self._reports = await self._run_in_thread(lambda: self._build_reports(requests))
             self._inputs, self._collected_at = inputs, anyio.current_time()
+
+    def _state_of(self, name: str, unit_groups: Mapping[str, str]) -> GroupState | None:
+        group = self._cache.groups.get(name)
+        if group is None or group.spec.mode == pb.GroupSpec.Farm or self._cache.level < cluster_level.APPLICATIONS:
+            return None
+        assignment, anchor = group.status.assignment, self._find_anchor(name)
+        return GroupState(
+            uid=group.metadata.uid or name,
+            node=self._node,
+            epoch=assignment.epoch,
+            is_running=assignment.node == self._node and group.status.phase in ("Running", "Degraded"),
+            local_paths=tuple(group.spec.local_paths),
+            local_units=(
+                *group.spec.local_units,
+                *(unit for unit, other in unit_groups.items() if self._find_anchor(other) == anchor),
+            ),
+            unit_groups=unit_groups,
+        )
+
+    def _find_anchor(self, name: str) -> str:
+        """Return the group that a group follows through ``placement.with``, or the group itself."""
+        for _ in self._cache.groups:
+            if name not in self._cache.groups or not (followed := self._cache.groups[name].spec.placement.with_group):
+                break
+            name = followed
+        return name
 
     def _build_reports(self, requests: Mapping[str, GroupRequest]) -> dict[str, api.GroupFacts]:
         previous, self._results = self._results, self._collector.collect(requests, self._digest_key)

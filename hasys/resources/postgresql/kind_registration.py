@@ -48,6 +48,7 @@ def _requirements(resource: pb.PostgreSQL) -> Requirements:
         # The C library and its locales define the order of text in indexes.
         packages=("libc6", "glibc", "locales-all", "glibc-all-langpacks"),
         users=("postgres",),
+        replicating_users=("postgres",),
         uses_any_locale=True,
     )
 

@@ -1,0 +1,130 @@
+"""Turn the files that a group writes into a short list of paths with lasting data."""
+
+from __future__ import annotations
+
+import math
+import os
+import stat
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+
+from hasys.comparison import owner_search
+from hasys.comparison.data_paths import DataScope, is_backup
+from hasys.comparison.group_records import GroupRecord, WrittenData
+from hasys.comparison.machine import is_below
+
+SETTLE_SECONDS = 20.0
+"""A file that disappears within this time was temporary."""
+SEARCH_SECONDS, EARLY_SEARCH_SECONDS = 300.0, 120.0
+"""The interval between searches by owner, and the interval after the watch has lost events."""
+MAX_PATHS, MAX_PENDING = 30, 2000
+_TIMESTAMP_TOLERANCE_SECONDS = 2.0
+
+
+class WrittenDataTracker:
+    """Maintains ``written`` in the record of one group. All times are in seconds since 1970, like those of files."""
+
+    def __init__(self, record: GroupRecord) -> None:
+        self.exclusive_uids: Collection[int] = ()
+        """The users whose files only the group writes."""
+        self.ignored_uids: Collection[int] = ()
+        """The users whose files are replicated by other means."""
+        self.has_lost_events = False
+        self._record = record
+        self._pending: dict[str, float] = {}
+        self._searched_at = -math.inf
+
+    def note_writes(self, scope: DataScope, files: Mapping[str, float]) -> None:
+        """Note when the group wrote these files."""
+        known = [path for path, data in self._record.written.items() if not is_backup(data.file)]
+        for file, written_at in files.items():
+            if len(self._pending) >= MAX_PENDING:
+                self.has_lost_events = True
+            elif not is_below(file, *known) and scope.contains_directory(os.path.dirname(file)):
+                self._pending.setdefault(file, written_at)
+
+    def note_open_files(self, scope: DataScope, files: Collection[str], now: float) -> None:
+        """Note those of the files that have changed since the group started."""
+        since = self._record.running_since
+        changed = (file for file in files if (info := scope.stat_data(file)) and info.st_mtime >= since)
+        self.note_writes(scope, dict.fromkeys(changed, now))
+
+    def note_unknown_writes(self, scope: DataScope, files: Collection[str], now: float) -> None:
+        """Note the files of unknown writers that belong to the group's own users."""
+        described = ((file, scope.stat_data(file)) for file in (files if self.exclusive_uids else ()))
+        owned = ((file, info) for file, info in described if info and info.st_uid in self.exclusive_uids)
+        self._note_owned(scope, owned, now)
+
+    def is_search_due(self, now: float) -> bool:
+        return abs(now - self._searched_at) >= (EARLY_SEARCH_SECONDS if self.has_lost_events else SEARCH_SECONDS)
+
+    def search(self, scope: DataScope, now: float) -> None:
+        """Note the files of the group's own users that have changed since the group started."""
+        self._searched_at, self.has_lost_events = now, False
+        if now != self._record.running_since:  # Otherwise the group has just started, and no file is new.
+            self._note_owned(scope, owner_search.search(scope, self.exclusive_uids), now)
+
+    def _note_owned(self, scope: DataScope, files: Iterator[tuple[str, os.stat_result]], now: float) -> None:
+        """Note files unless they look like the result of ``cp -a`` or ``chown``, which keep old modification times."""
+        votes, examples, roots = Counter[str](), dict[str, str](), dict[str, str]()
+        for file, info in files:
+            if stat.S_ISREG(info.st_mode) and info.st_ctime >= self._record.running_since and not is_backup(file):
+                if (directory := os.path.dirname(file)) not in roots:
+                    roots[directory] = scope.find_root(file, info)
+                is_fresh = abs(info.st_ctime - info.st_mtime) < SETTLE_SECONDS
+                votes[roots[directory]] += 1 if is_fresh else -1
+                if is_fresh:
+                    examples[roots[directory]] = file
+        self.note_writes(scope, {file: now for root, file in examples.items() if votes[root] > 0})
+
+    @property
+    def has_pending_files(self) -> bool:
+        return bool(self._pending)
+
+    def settle(self, scope: DataScope, now: float) -> bool:
+        """Record the paths of the files that have lasted, and return whether that changed the record."""
+        written, listed = dict(self._record.written), set[str]()
+        for file in [file for file, written_at in self._pending.items() if abs(now - written_at) >= SETTLE_SECONDS]:
+            written_at, directory = self._pending.pop(file), os.path.dirname(file)
+            if info := scope.stat_data(file):
+                self._add(scope, written, file, info)
+            elif directory not in listed and scope.is_gone(file) and scope.can_replicate(directory):
+                listed.add(directory)  # The file may have been renamed.
+                for other, info in _list_files(scope, directory, written_at - _TIMESTAMP_TOLERANCE_SECONDS):
+                    if info.st_mtime <= written_at + _TIMESTAMP_TOLERANCE_SECONDS or _stem(other) in file:
+                        self._add(scope, written, other, info)
+                        break
+        has_changed, self._record.written = written != self._record.written, written
+        return has_changed
+
+    def _add(self, scope: DataScope, written: dict[str, WrittenData], file: str, info: os.stat_result) -> None:
+        root = next((path for path in written if is_below(file, path)), "") or scope.find_root(file, info)
+        is_better = root not in written or (is_backup(written[root].file) and not is_backup(file))
+        if is_better and info.st_uid not in self.ignored_uids and root.isprintable():
+            for nested in [path for path in written if is_below(path, root)]:
+                del written[nested]
+            if sum(is_backup(data.file) == is_backup(file) for data in written.values()) < MAX_PATHS:
+                written[root] = WrittenData(file, info.st_mtime)
+
+    def forget_resolved(self, scope: DataScope) -> None:
+        """Drop the paths that are now replicated or ignored, or whose data is gone."""
+        written = {}
+        for root, data in self._record.written.items():
+            if scope.stat_data(data.file):
+                written[root] = data
+            elif root != data.file:
+                entries = owner_search.walk(scope, root)
+                newer = (file for file, info in entries if stat.S_ISREG(info.st_mode) and info.st_mtime >= data.since)
+                if file := next(newer, ""):
+                    written[root] = WrittenData(file, data.since)
+        self._record.written = written
+
+
+def _list_files(scope: DataScope, directory: str, since: float) -> Iterator[tuple[str, os.stat_result]]:
+    for file, info in scope.list_entries(directory, owner_search.MAX_DIRECTORY_ENTRIES):
+        if stat.S_ISREG(info.st_mode) and info.st_mtime >= since:
+            yield file, info
+
+
+def _stem(file: str) -> str:
+    return os.path.splitext(file)[0]

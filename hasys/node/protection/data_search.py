@@ -1,0 +1,103 @@
+"""Find the data of a running application in places that neither its units nor its configuration name."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import stat
+import time
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass
+
+from hasys.comparison import owner_search
+from hasys.comparison.data_paths import DataScope, has_mail_server, is_backup, list_foreign_spools
+from hasys.comparison.machine import is_below
+from hasys.comparison.processes import list_unit_cgroups
+from hasys.comparison.write_watch import WriteWatch
+
+WATCH_SECONDS = 2.0
+MAX_DIRECTORIES = 8
+"""The number of directories that are added to a proposal. The rest are reported."""
+_IN_HOME = re.compile(r"(?:(?:~|%h|%\{home\})/|^home_mailbox\s*=\s*)(\w[\w.-]*)")
+"""Matches the name of a directory that a service keeps in the home of each user, such as Maildir."""
+_APPLICATION = "application"
+
+
+@dataclass(frozen=True, slots=True)
+class FoundData:
+    """The data that a proposal does not cover yet."""
+
+    directories: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    """The written files whose directory cannot be replicated."""
+    uncertain: tuple[str, ...] = ()
+    """The directories that only the user should add."""
+
+
+def find_data(
+    units: Collection[str],
+    uids: Collection[int],
+    covered: Collection[str],
+    skipped: Collection[str] = (),
+    settings: Iterable[str] = (),
+) -> FoundData:
+    """Watch the units briefly, and search for the files of their users. ``settings`` are their configuration lines."""
+    cgroups = [path for unit in units for path in list_unit_cgroups(unit)]
+    scope = DataScope(covered, (*map(os.path.realpath, skipped), *list_foreign_spools(units)))
+    with closing(WriteWatch()) as watch:
+        watch.watch({_APPLICATION: cgroups}, covered)
+        deadline = time.monotonic() + WATCH_SECONDS
+        roots = set(find_owned_directories(scope, owner_search.select_exclusive_users(uids, cgroups)))
+        mailboxes = find_mailboxes(scope, pwd.getpwall(), settings) if has_mail_server(units) else []
+        time.sleep(max(0.0, deadline - time.monotonic()))
+    files = set()
+    for file in watch.take()[0].get(_APPLICATION, ()):
+        if (info := scope.stat_data(file)) and not is_backup(file) and not is_below(file, *mailboxes):
+            root = scope.find_root(file, info)
+            (files if root == file else roots).add(root)
+    outermost = sorted(path for path in roots if not is_below(path, *roots - {path}, *mailboxes))
+    certain = [path for path in outermost if not is_below(path, "/etc", "/root")][:MAX_DIRECTORIES]
+    return FoundData(
+        (*certain, *mailboxes[:MAX_DIRECTORIES]),
+        tuple(sorted(filter(str.isprintable, files))),
+        (*(path for path in outermost if path not in certain), *mailboxes[MAX_DIRECTORIES:]),
+    )
+
+
+def find_owned_directories(scope: DataScope, users: Collection[pwd.struct_passwd]) -> Iterator[str]:
+    """Yield the directories in which these users have data, or which were created for them and are still empty."""
+    people = {user.pw_uid: user.pw_dir for user in users if owner_search.has_shell(user)}
+    seen = set[str]()
+    for path, info in owner_search.search(scope, {user.pw_uid for user in users}):
+        is_directory = stat.S_ISDIR(info.st_mode)
+        file = f"{path}/file" if is_directory else path
+        if is_backup(file) or (info.st_uid in people and is_below(path, people[info.st_uid])):
+            continue
+        # Packages create directories in /var for features that are never used.
+        if is_directory and (is_below(path, "/var") or not _is_empty(scope.root + path)):
+            continue
+        if (directory := os.path.dirname(file)) not in seen:
+            seen.add(directory)
+            if (root := scope.find_root(file, info)) != file:
+                yield root
+
+
+def find_mailboxes(scope: DataScope, users: Iterable[pwd.struct_passwd], settings: Iterable[str]) -> list[str]:
+    """Return the directories in which a mail server keeps the mail of system users."""
+    names = {name for line in settings for name in _IN_HOME.findall(line)}
+    spools = [path for path in ("/var/mail", "/var/spool/mail") if any(owner_search.walk(scope, path))]
+    in_homes = sorted({f"{user.pw_dir}/{name}" for user in users if user.pw_uid for name in names})
+    return [
+        path
+        for path in (*spools, *in_homes)
+        if scope.contains_directory(path) and scope.can_replicate(path) and os.path.isdir(scope.root + path)
+        if os.path.realpath(scope.root + path) == scope.root + path  # A user chooses the target of a link.
+    ]
+
+
+def _is_empty(directory: str) -> bool:
+    with suppress(OSError), os.scandir(directory) as entries:
+        return next(entries, None) is None
+    return False
