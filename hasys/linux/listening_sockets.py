@@ -20,10 +20,10 @@ def read_listening_sockets() -> Iterator[tuple[str, str, int, int]]:
                 fields = line.split()
                 if fields[3] == state:
                     host, _, port = fields[1].partition(":")
-                    yield protocol, _decode_address(host), int(port, 16), int(fields[9])
+                    yield protocol, decode_address(host), int(port, 16), int(fields[9])
 
 
-def _decode_address(text: str) -> str:
+def decode_address(text: str) -> str:
     """Decode an address that the kernel prints as 32-bit words in the machine's byte order."""
     words = (int(text[start : start + 8], 16).to_bytes(4, sys.byteorder) for start in range(0, len(text), 8))
     address = ip_address(b"".join(words))
