@@ -158,7 +158,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
     replacements: dict[str, Callable[..., object]] = {
         "module.parameters.detect_value": lambda *_: "",
-        "protect.protect._inspect": lambda *_: (profile("mariadb.service"), ["n1", "n2"]),
+        "protect.protect._inspect": lambda *_, **__: (profile("mariadb.service"), ["n1", "n2"]),
         "protect.protect.list_local_addresses": list,
         "manager_protection.list_local_addresses": list,
         "manager_protection.local_node_name": lambda: "n1",

@@ -11,7 +11,6 @@ import stat
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from fnmatch import fnmatch
 from itertools import islice
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from hasys.directories.storage.standby_read_only_mount import file_system_type, 
 from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.machine_services import is_machine_unit
 from hasys.model.service_protection import (
     Account,
     Findings,
@@ -32,7 +32,9 @@ from hasys.model.service_protection import (
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import obstacles, processes
 from hasys.node.protection.address import list_local_addresses
+from hasys.node.protection.application_paths import HOMES, join_neighbors, select_for_application
 from hasys.node.protection.boot_units import find_boot_units
+from hasys.node.protection.hosted_applications import find_extensions
 from hasys.node.protection.packages import PackageDatabase, open_package_database
 from hasys.node.protection.path_selection import PathSelection, is_within, merge_selections
 from hasys.node.protection.prerequisites import fingerprint
@@ -48,12 +50,10 @@ MAX_TIMEOUT_SECONDS = 1800
 """The limit for the timeouts that are taken from a unit, which may have none."""
 CONNECT_TIMEOUT_SECONDS = 2.0
 
-_MACHINE_UNITS = (
-    "hasys*", "systemd-*", "ssh.service", "sshd.service", "dbus*", "networking.service", "NetworkManager*", "getty@*",
-    "serial-getty@*", "user@*", "ifup@*",
-)  # fmt: skip
-"""The services that every node needs for itself."""
 _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre", "fuse.glusterfs", "fuse.sshfs")
+_SECRET = re.compile(
+    r"^[^#;\n]*((pass|secret|token|key)\w*\W*[=: ]\s*\S|://[^/\s]+:[^/\s]+@)", re.IGNORECASE | re.MULTILINE
+)
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 
 
@@ -78,11 +78,6 @@ def resolve_unit(name: str) -> UnitStatus:
             msg("protect.machine_unit", "{unit} cannot be protected, because every node needs its own", unit=unit)
         )
     return status
-
-
-def is_machine_unit(unit: str) -> bool:
-    """Return whether every node needs this service for itself."""
-    return any(fnmatch(unit, pattern) for pattern in _MACHINE_UNITS)
 
 
 def _find_postgresql_unit() -> UnitStatus | None:
@@ -110,6 +105,8 @@ def find_running_unit(status: UnitStatus) -> UnitStatus:
                 names=", ".join(sorted(part["Id"] for part in parts)),
             )
         )
+    if not parts and not status.is_active and find_socket_units(status):
+        return status
     if not parts:
         raise Refused(
             msg(
@@ -132,6 +129,8 @@ class FoundUnit:
     local_endpoint: str = ""
     is_front: bool = False
     """Whether this is the unit that the application's clients connect to."""
+    service: RunningService | None = None
+    """The result of an earlier examination, without corrections to the paths."""
 
 
 def inspect_units(
@@ -149,30 +148,37 @@ def inspect_units(
     groups. With ``joins_group``, even one unit is part of an application, and need not be open to the network.
     """
     packages, statuses = open_package_database(), [item.status for item in found]
-    services = [examine_service(status, packages, added, skipped) for status in statuses]
+    services = [
+        item.service
+        if item.service and not (added or skipped)
+        else examine_service(item.status, packages, added, skipped)
+        for item in found
+    ]
     parts = [_describe_unit(item, service) for item, service in zip(found, services, strict=True)]
     front = next((part for item, part in zip(found, parts, strict=True) if item.is_front), parts[-1])
     unit, is_application = front.unit, joins_group or len(parts) > 1
-    facts = processes.inspect_processes(pid for status in statuses for pid in processes.list_unit_processes(status))
+    facts = processes.merge_facts(service.facts for service in services)
     users = _find_users(facts.uids)
     own_packages = {name for service in services for name in service.packages}
-    selection = merge_selections(service.selection for service in services)
+    selection = _select_paths(services, added, skipped, replicated, is_application=is_application)
     warnings = [*_drop_unsuitable_directories(selection, replicated), *_describe_side_effects(statuses, selection)]
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
+    files = [file for file in files if not (is_application and _SECRET.search(file.content))]
     local_files = selection.files - {file.path for file in files}
     contents = [path for directory in sorted(selection.directories) for path in _list_contents(directory)]
     uids, gids = _find_owners((*contents, *selection.files))
     sockets = [trigger for status in statuses for trigger in find_socket_units(status)]
     dynamic = {uid for service in services if service.status["DynamicUser"] == "yes" for uid in service.facts.uids}
     loaded = {path for path in facts.executables | facts.libraries if not is_within(path, selection.directories)}
+    libraries = packages.owners(filter(os.path.isfile, loaded | selection.dependencies))
+    if is_application or any(service.hosted for service in services):
+        libraries |= find_extensions(own_packages, packages)
     prerequisites = Prerequisites(
         source=node,
         unit=unit,
         other_units=tuple(part.unit for part in parts if part is not front),
         packages={name: packages.version(name) for name in sorted(own_packages)},
-        libraries=tuple(
-            sorted(packages.owners(filter(os.path.isfile, loaded | selection.dependencies)) - own_packages)
-        ),
+        libraries=tuple(sorted(libraries - own_packages)),
         users=_find_users((uids | facts.uids) - dynamic),
         groups=_find_groups((gids | facts.gids) - dynamic),
         identical_files={
@@ -248,6 +254,23 @@ def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = 
     )
 
 
+def _select_paths(
+    services: Sequence[RunningService],
+    added: Collection[str],
+    skipped: Collection[str],
+    replicated: Collection[str],
+    *,
+    is_application: bool,
+) -> PathSelection:
+    selection = merge_selections(
+        select_for_application(item, added) if is_application else item.selection for item in services
+    )
+    if is_application:
+        join_neighbors(selection, replicated)
+    selection.simplify(skipped)
+    return selection
+
+
 def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
     status, names = found.status, service.facts.names
     sockets = tuple(trigger["Id"] for trigger in find_socket_units(status))
@@ -255,7 +278,7 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         unit=status["Id"],
         reason=found.reason,
         after=found.after,
-        listeners=processes.find_listeners(service.facts.sockets),
+        listeners=service.listeners,
         local_endpoint=found.local_endpoint,
         programs=tuple(sorted(set(names))),
         sockets=sockets,
@@ -288,6 +311,21 @@ def parse_timeout(text: str) -> int:
 
 def _drop_unsuitable_directories(selection: PathSelection, replicated: Collection[str]) -> Iterator[str]:
     """Turn the directories that hasys cannot or need not replicate into dependencies, and yield a warning for each."""
+    for inner in sorted(replicated):
+        for directory in map(str, reversed(Path(inner).parents)):
+            for selected in (selection.config_directories, selection.data_directories):
+                if directory in selected:
+                    selected.remove(directory)
+                    children = (
+                        str(path) for path in Path(directory).iterdir() if path.is_dir() and not path.is_symlink()
+                    )
+                    selected.update(path for path in children if path not in selection.excluded)
+                    yield msg(
+                        "protect.directory_split",
+                        "only the subdirectories of {path} are replicated, because {inner} already is",
+                        path=directory,
+                        inner=inner,
+                    )
     for directory in sorted(selection.directories):
         if file_system_type(directory).startswith(_NETWORK_FILE_SYSTEMS):
             reason = msg("protect.network_file_system", "it is on a network file system")
@@ -302,6 +340,11 @@ def _drop_unsuitable_directories(selection: PathSelection, replicated: Collectio
 
 
 def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelection) -> Iterator[str]:
+    if HOMES in selection.directories:
+        yield msg(
+            "protect.homes_replicated",
+            "/home is replicated, so it is read-only on a Standby; use --skip for a home directory that stays local",
+        )
     for path in sorted(selection.unreplicated):
         yield msg(
             "protect.writes_to_shared_directory",

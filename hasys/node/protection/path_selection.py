@@ -17,6 +17,10 @@ from pathlib import Path, PurePosixPath
 MAX_CONFIG_FILES = 2000
 MAX_CONFIG_BYTES = 256 << 10
 """The limits of the search for paths in the configuration."""
+MAX_WALKED_ENTRIES, MAX_WALKED_DEPTH = 5000, 6
+"""The limits of the search for links and settings in a data directory."""
+CERTIFICATE_STORES = ("/etc/letsencrypt", "/var/lib/dehydrated")
+"""Each renewal adds files to these directories, and points a link at them."""
 
 _CONFIG_PARENTS = ("/etc/opt", "/etc", "/usr/local/etc")
 _SHARED_CONFIG_DIRECTORIES = ("/etc/default", "/etc/sysconfig")
@@ -37,12 +41,20 @@ _SHARED_DIRECTORIES = frozenset((
     "/", "/etc", "/home", "/media", "/mnt", "/opt", "/root", "/usr", "/usr/local", "/var", *_CONFIG_PARENTS,
     *_DATA_PARENTS,
 )) - {"/var/www"}  # fmt: skip
+_MACHINE_FILES = {
+    "/etc/dhcp": ("dhclient*", "dhclient"),
+    "/var/lib/dhcp": ("dhclient*", "dhclient"),
+    "/etc/zabbix": ("zabbix_agent*", "zabbix-agent"),
+}
+"""The files that a service of the machine keeps in the directory of a server, and the name of that service."""
+_NOT_WALKED = re.compile(r"\..*|vendor|node_modules|site-packages|__pycache__|tests?|docs?|cache|tmp|uploads|Maildir")
 _INACTIVE_CONFIG = re.compile(
     r"^\.|-available$|^examples?$|\.(dpkg-\w+|ucf-\w+|rpmnew|rpmsave|bak|orig|hasys-old\d*)$|~$"
 )
 _PATH = re.compile(r"""(?:^|(?<=[\s"'=,:({\[>])|(?<=:-)|(?<=^-\w))(?:file://)?(/[\w.@+-][\w.@+/-]*)""")
 _QUOTED_PATH = re.compile(r"""["'](/[^"'\n]* [^"'\n]*)["']""")
 _HOME = re.compile(r"(?<!\S)~([a-z_][\w-]*)")
+_XML_COMMENT = re.compile(r"<!--.*?(-->|\Z)", re.DOTALL)
 _COMMENT = re.compile(r"^\s*(;|//|%).*|(^|\s)#.*")
 
 
@@ -60,6 +72,8 @@ class PathEvidence:
     """The files and directories of the service's packages."""
     created: Collection[str] = ()
     """The home directories of the service's users, and the paths in the packages' installation scripts."""
+    platform: Collection[str] = ()
+    """The paths of the service's interpreter, which are selected although another package owns them."""
 
 
 @dataclass(slots=True)
@@ -77,6 +91,8 @@ class PathSelection:
     """The files that the service writes in a directory that it shares with other programs."""
     settings: list[tuple[str, str]] = field(default_factory=list)
     """The location, as FILE:LINE, and the text of every configuration line that is not a comment."""
+    links: dict[str, str] = field(default_factory=dict)
+    """The target of each symbolic link near the top of a data directory."""
 
     @property
     def directories(self) -> set[str]:
@@ -124,6 +140,35 @@ def find_paths(text: str) -> list[str]:
     return [*_PATH.findall(text), *_QUOTED_PATH.findall(text)]
 
 
+def read_settings(file: Path, name: str) -> list[tuple[str, str]]:
+    """Return the location, as NAME:LINE, and the text of each line of a small text file that is not a comment."""
+    with suppress(OSError):
+        if file.is_file() and file.stat().st_size <= MAX_CONFIG_BYTES:
+            content = file.read_bytes()
+            text = "" if b"\0" in content else content.decode(errors="replace")
+            if file.suffix == ".xml":
+                text = _XML_COMMENT.sub(lambda comment: "\n" * comment[0].count("\n"), text)
+            active = ((number, _COMMENT.sub("", line).strip()) for number, line in enumerate(text.splitlines(), 1))
+            return [(f"{name}:{number}", line) for number, line in active if line]
+    return []
+
+
+def walk_top(directory: Path) -> Iterator[os.DirEntry[str]]:
+    """Yield the entries near the top of a directory, level by level, without those of libraries and uploads."""
+    level, remaining = [str(directory)], MAX_WALKED_ENTRIES
+    for _ in range(MAX_WALKED_DEPTH):
+        found: list[os.DirEntry[str]] = []
+        for parent in level:
+            with suppress(OSError), os.scandir(parent) as entries:  # One huge directory must not hide the others.
+                found += islice(entries, min(remaining - len(found), MAX_WALKED_ENTRIES // 10))
+        found.sort(key=lambda entry: entry.path)
+        yield from found
+        remaining -= len(found)
+        level = [
+            item.path for item in found if item.is_dir(follow_symlinks=False) and not _NOT_WALKED.fullmatch(item.name)
+        ]
+
+
 class PathSelector:
     """Selects the paths of one service."""
 
@@ -163,9 +208,11 @@ class PathSelector:
             self._consider_declared(path)
         for path in self._existing(evidence.used):
             self._consider_used(path)
-        for path in self._existing(added):
+        for path in self._existing((*evidence.platform, *added)):
             self._add(path)
         self._follow_configuration()
+        self._follow_links()
+        self._exclude_machine_files()
         selection.simplify(set(self._existing(skipped)))
         return selection
 
@@ -177,15 +224,19 @@ class PathSelector:
 
     def _consider_by_name(self, path: str) -> None:
         """Select the configuration or state directory around a path if it is named after the service."""
-        entry = _entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS, *_STATE_PARENTS))
+        entry = entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS, *_STATE_PARENTS))
         is_candidate = entry and (is_within(entry, _CONFIG_PARENTS) or self._is_directory(entry))
         if is_candidate and self._is_named_after_service(entry) and not self._is_foreign(entry):
             self._add(entry)
 
     def _consider_declared(self, path: str) -> None:
-        entry = _entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS))
-        if entry and not is_within(entry, _SOFTWARE) and not self._is_foreign(entry):
-            self._add(entry)
+        entry = entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS))
+        if is_within(path, CERTIFICATE_STORES):
+            self._consider_mentioned(path)
+        elif entry and not is_within(entry, _SOFTWARE) and not self._is_foreign(entry):
+            inner = entry_below(path, (entry,))  # docker-registry has /etc/docker/registry, not /etc/docker.
+            is_inner = "-".join(inner.split("/")[-2:]) in self._evidence.names and self._is_directory(inner)
+            self._add(inner if is_inner and not self._is_named_after_service(entry) else entry)
         elif is_within(path, _CONFIG_PARENTS) or not self._is_directory(path):
             self._selection.dependencies.add(path)
             self._read_settings(path if not is_within(path, (*_SOFTWARE, *_VOLATILE)) else "")
@@ -210,7 +261,7 @@ class PathSelector:
         """
         if is_within(path, (*_VOLATILE, *_SOFTWARE, *_CONFIG_PARENTS)):
             return False
-        directory = _entry_below(path, _DATA_PARENTS)
+        directory = entry_below(path, _DATA_PARENTS)
         if not directory and (is_used or self._is_directory(path)):
             directory = path if self._is_directory(path) else os.path.dirname(path)
         if (
@@ -246,9 +297,7 @@ class PathSelector:
             for path in (*find_paths(line), *map(self._home_of, _HOME.findall(line)))
         ]
         for path in self._existing(mentioned):
-            is_local = is_within(path, (*_VOLATILE, "/var/log", "/var/cache")) or path in _SHARED_DIRECTORIES
-            if not self._consider_data(path) and not is_local:
-                selection.dependencies.add(path)
+            self._consider_mentioned(path)
 
     def _walk(self, directory: str) -> Iterator[str]:
         for parent, directories, files in os.walk(self._at(directory)):
@@ -258,12 +307,30 @@ class PathSelector:
                     yield self._name_of(Path(parent, name))
 
     def _read_settings(self, file: str) -> None:
-        with suppress(OSError):
-            if file and self._at(file).is_file() and self._at(file).stat().st_size <= MAX_CONFIG_BYTES:
-                content = self._at(file).read_bytes()
-                lines = [] if b"\0" in content else content.decode(errors="replace").splitlines()
-                active = ((number, _COMMENT.sub("", line).strip()) for number, line in enumerate(lines, 1))
-                self._selection.settings += [(f"{file}:{number}", line) for number, line in active if line]
+        self._selection.settings += read_settings(self._at(file), file)
+
+    def _follow_links(self) -> None:
+        """Consider the targets of the symbolic links that lead out of the selected directories."""
+        selection = self._selection
+        for directory in sorted(selection.data_directories):
+            for entry in walk_top(self._at(directory)):
+                link = self._name_of(Path(entry.path))
+                for target in self._existing([link] if entry.is_symlink() and os.path.exists(entry) else ()):
+                    selection.links[link] = target
+                    self._consider_mentioned(target)
+
+    def _consider_mentioned(self, path: str) -> None:
+        is_local = is_within(path, (*_VOLATILE, "/var/log", "/var/cache")) or path in _SHARED_DIRECTORIES
+        if store := next((store for store in CERTIFICATE_STORES if is_within(path, (store,))), ""):
+            self._add(store)
+        elif not self._consider_data(path) and not is_local:
+            self._selection.dependencies.add(path)
+
+    def _exclude_machine_files(self) -> None:
+        for directory in self._selection.directories & _MACHINE_FILES.keys():
+            pattern, owner = _MACHINE_FILES[directory]
+            if not any(name.startswith(owner) for name in self._evidence.names):
+                self._selection.excluded.update(map(self._name_of, self._at(directory).glob(pattern)))
 
     def _is_named_after_service(self, path: str) -> bool:
         name = PurePosixPath(path).name
@@ -272,7 +339,7 @@ class PathSelector:
     def _existing(self, paths: Iterable[str]) -> Iterator[str]:
         """Yield the real path of each existing path. For /a/b/c%d.log, which is found as /a/b/c, that is /a/b."""
         for path in dict.fromkeys(paths):
-            candidates = [path, os.path.dirname(path.rstrip("/"))] if _entry_below(path, _DATA_PARENTS) else [path]
+            candidates = [path, os.path.dirname(path.rstrip("/"))] if entry_below(path, _DATA_PARENTS) else [path]
             for candidate in candidates:
                 if candidate.startswith("/") and os.path.exists(self._at(candidate)):
                     yield self._name_of(Path(os.path.realpath(self._at(candidate))))
@@ -288,7 +355,7 @@ class PathSelector:
         return str("/" / file.relative_to(self._root))
 
 
-def _entry_below(path: str, parents: Iterable[str]) -> str:
+def entry_below(path: str, parents: Iterable[str]) -> str:
     """Return the part of a path that is directly below the first of the ``parents`` that contains it, or ""."""
     parent = next((parent for parent in parents if is_within(path, (parent,))), path)
     return "" if parent == path else f"{parent}/{path.removeprefix(f'{parent}/').partition('/')[0]}"

@@ -7,7 +7,7 @@ import socket
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -51,6 +51,16 @@ def inspect_processes(pids: Iterable[int]) -> ProcessFacts:
         with suppress(FileNotFoundError, ProcessLookupError):
             _inspect_process(pid, facts)
     return facts
+
+
+def merge_facts(items: Iterable[ProcessFacts]) -> ProcessFacts:
+    """Return the facts about several services together."""
+    merged = ProcessFacts()
+    for item in items:
+        for name in (member.name for member in fields(merged)):
+            values = getattr(merged, name)
+            (values.extend if isinstance(values, list) else values.update)(getattr(item, name))
+    return merged
 
 
 def _inspect_process(pid: int, facts: ProcessFacts) -> None:

@@ -15,6 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
 from hasys.node.protection.candidates import Candidate
+from hasys.node.protection.discovery import ApplicationSummary
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -29,17 +30,45 @@ def confirm(*, default: bool) -> None:
     click.confirm(translate(msg("cli_module.confirm_apply", "Apply this?")), default=default, abort=True)
 
 
-def print_candidates(candidates: Sequence[Candidate], output: str) -> None:
-    """Print the services that could be protected."""
+def print_candidates(candidates: Sequence[Candidate], applications: Sequence[ApplicationSummary], output: str) -> None:
+    """Print the services and the applications that could be protected."""
     if output == "json":
-        print_json({"services": list(map(asdict, candidates))})
+        print_json({"services": list(map(asdict, candidates)), "applications": list(map(asdict, applications))})
     else:
         rows = [(item.unit, ", ".join(item.ports) or "-", item.description) for item in candidates]
         print_table(("SERVICE", "PORTS", "DESCRIPTION"), rows)
+        if applications:
+            click.echo()
+            print_applications(applications)
+
+
+def print_applications(applications: Sequence[ApplicationSummary]) -> None:
+    """Print a numbered line for each application."""
+    for number, item in enumerate(applications, 1):
+        line = msg(
+            "protect.application_line",
+            "Application {number}, {name} ({ports}): {units}",
+            number=number,
+            name=item.name,
+            ports=", ".join(item.ports) or "-",
+            units=" ".join(item.units),
+        )
+        print_message(line)
 
 
 def print_service(profile: ServiceProfile) -> None:
-    """Print the users and the ports of the service."""
+    """Print the users and the ports of a service, or the units of an application with their reasons."""
+    if profile.parts:
+        print_message(
+            msg(
+                "protect.application_summary",
+                "These units on {node} form one application, and start in this order:",
+                node=profile.prerequisites.source,
+            )
+        )
+        for part in profile.parts:
+            click.echo(f"  {part.unit:{max(map(len, profile.units))}}  {translate(part.reason)}")
+        return
     print_message(
         msg(
             "protect.service_summary",

@@ -11,7 +11,7 @@ import click
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.module import parameters
-from hasys.cli.commands.module.proposal_report import proposal_options, report_proposal
+from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
 from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
@@ -38,9 +38,18 @@ from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 _PATH = click.Path(exists=True, resolve_path=True)
 
 
+def _resolve_skipped(context: click.Context, option: click.Parameter, words: Sequence[str]) -> tuple[str, ...]:
+    """Resolve the paths among the arguments of ``--skip``. Any other word names a unit."""
+    return tuple(
+        str(_PATH.convert(word, option, context)) if "/" in word or os.path.exists(word) else word for word in words
+    )
+
+
 @click.command()
 @click.argument("unit", nargs=-1)
-@click.option("--list", "list_only", is_flag=True, help="Only list this server's unprotected services.")
+@click.option(
+    "--list", "list_only", is_flag=True, help="Only list this server's unprotected services and applications."
+)
 @click.option("--address", default="", metavar="ADDRESS", help="Unused address for the clients, such as 192.0.2.120.")
 @site_address_option
 @click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the name of the service.")
@@ -54,8 +63,8 @@ _PATH = click.Path(exists=True, resolve_path=True)
     help="Also replicate this directory or file. Can be repeated. Implies --no-module.",
 )  # fmt: skip
 @click.option(
-    "--skip", "skipped", multiple=True, type=_PATH, metavar="PATH",
-    help="Neither replicate nor require this directory or file. Can be repeated. Implies --no-module.",
+    "--skip", "skipped", multiple=True, callback=_resolve_skipped, metavar="PATH|UNIT",
+    help="Leave out this directory, file or unit. Can be repeated. A path implies --no-module.",
 )  # fmt: skip
 @click.option(
     "--set", "settings", multiple=True, metavar="NAME=ANSWER", help="Set a parameter of the module. Can be repeated."
@@ -76,11 +85,12 @@ def protect(
     nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
     force: bool, dry_run: bool, out: Path | None, yes: bool, output: str, expect: str, timeout: float,
 ) -> None:  # fmt: skip
-    """Make a running systemd service highly available.
+    """Make a running application or systemd service highly available.
 
-    Run this command on the server that has the service's data. It finds the ports, users, configuration and data of
-    the service, proposes a group, and names what the other servers lack. It uses a module if one fits. Applying the
-    proposal restarts the service once. If that fails, the service is returned to systemd.
+    Run this command on the server that has the data. It finds the services that belong with each UNIT, such as PHP and
+    a local database, and their ports, users, configuration and data. Without UNIT, it proposes the applications of this
+    server. A lone service uses a module if one fits. Applying the proposal restarts the services once. If that fails,
+    they are returned to systemd.
 
     This is the recommended way to protect a service. 'hasys unprotect' undoes it. See 'hasys docs protect-a-service'.
     """
@@ -88,17 +98,20 @@ def protect(
         raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
     if list_only:
         protected = run_with_client(workflow.read_claims).units
-        proposal.print_candidates([item for item in list_candidates() if item.unit not in protected], output)
+        candidates = [item for item in list_candidates() if item.unit not in protected]
+        proposal.print_candidates(candidates, selection.list_applications(), output)
         return
-    if not unit:
-        raise click.UsageError(msg("protect.unit_required", "name the service; 'hasys protect --list' lists them"))
     if out is not None and out.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
-    name = group or service_manifest.default_group_name(unit[0])
     with report_proposal(output, expect, dry_run=dry_run) as report:
-        profile, selected = _inspect(unit, name, nodes, added, skipped)
+        if not unit:
+            application = selection.choose_application(skipped, may_ask=output != "json")
+            unit, group = application.units, group or application.name
+        name = group or service_manifest.default_group_name(unit[0])
+        profile, selected = _inspect(unit, name, nodes, added, skipped, report, force=force)
+        report.units = {part.unit: part.reason for part in profile.parts}
         report.unit, report.ports = profile.unit, list(dict.fromkeys(map(str, profile.listeners)))
-        choice = None if no_module or profile.parts or added or skipped else choose_module(profile)
+        choice = None if no_module or profile.parts or added or _only_paths(skipped) else choose_module(profile)
         if settings and choice is None:
             raise click.UsageError(msg("protect.set_without_module", "--set applies only if a module is used"))
         proposal.print_service(profile)
@@ -125,13 +138,24 @@ def protect(
 
 
 def _inspect(
-    units: Sequence[str], group: str, nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str]
+    units: Sequence[str],
+    group: str,
+    nodes: Sequence[str],
+    added: Sequence[str],
+    skipped: Sequence[str],
+    report: ProposalReport,
+    *,
+    force: bool,
 ) -> tuple[ServiceProfile, list[str]]:
     """Return the profile of an application or service that is not protected yet, and the nodes of its group."""
     local_node, claims = local_node_name(), run_with_client(workflow.read_claims)
-    found = selection.find_units(units, group)
+    found = selection.find_units(units, group, skipped, claims, report, force=force)
     selected = run_with_client(lambda cluster: workflow.select_nodes(cluster, local_node, nodes))
-    return inspection.inspect_units(found, local_node, added, skipped, claims.paths), selected
+    return inspection.inspect_units(found, local_node, added, _only_paths(skipped), claims.paths), selected
+
+
+def _only_paths(skipped: Sequence[str]) -> list[str]:
+    return [word for word in skipped if word.startswith("/")]
 
 
 def _resolve_module_values(request: Request, choice: ModuleChoice, settings: Sequence[str]) -> dict[str, str] | None:

@@ -2,21 +2,102 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import shlex
+from collections.abc import Iterator, Sequence
+from functools import cache
+
+import click
 
 from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.commands.protect import proposal
+from hasys.cli.output_translation import translate
+from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
 from hasys.model.unit_status import UnitStatus
-from hasys.node.protection import inspection
+from hasys.node.protection import discovery, inspection
 from hasys.node.protection.module_choice import (
     find_postgresql_directory,
 )
+from hasys.node.protection.service_survey import survey_services
 from hasys.workflows.protection import protect as workflow
 
+_survey_machine = cache(survey_services)
+"""The choice of an application and its discovery share one survey, which takes seconds."""
 
-def find_units(names: Sequence[str], group: str) -> list[inspection.FoundUnit]:
-    """Return the units to protect, in start order. Raises :class:`Refused`."""
+
+def list_applications(skipped: Sequence[str] = ()) -> list[discovery.ApplicationSummary]:
+    """Return the unprotected applications of this machine."""
+    protected = run_with_client(workflow.read_claims).units
+    return discovery.list_applications(_survey_machine(), find_skipped_units(skipped), protected)
+
+
+def choose_application(skipped: Sequence[str], *, may_ask: bool) -> discovery.ApplicationSummary:
+    """Return this machine's only application, or the one that the user chooses."""
+    applications = list_applications(skipped)
+    if len(applications) == 1:
+        return applications[0]
+    proposal.print_applications(applications)
+    if not (applications and may_ask and proposal.can_prompt()):
+        raise click.UsageError(msg("protect.unit_required", "name the service; 'hasys protect --list' lists them"))
+    question = translate(msg("protect.application_prompt", "Number of the application to protect"))
+    number: int = click.prompt(question, type=click.IntRange(1, len(applications)))
+    return applications[number - 1]
+
+
+def find_skipped_units(skipped: Sequence[str]) -> set[str]:
+    """Return the services among the arguments of ``--skip``. A wrapper or socket unit stands for its services."""
+    names = (name for name in skipped if "/" not in name and not name.endswith(".timer"))
+    statuses = [inspection.resolve_unit(name) for name in names]
+    parts = (name for status in statuses if status["SubState"] == "exited" for name in status.get_list("ConsistsOf"))
+    return {*(status["Id"] for status in statuses), *parts}
+
+
+def find_units(
+    names: Sequence[str],
+    group: str,
+    skipped: Sequence[str],
+    claims: workflow.Claims,
+    report: ProposalReport,
+    *,
+    force: bool,
+) -> Sequence[inspection.FoundUnit]:
+    """Return the named units and the rest of their application, in start order. Raises :class:`Refused`."""
     named = {status["Id"]: status for status in (_resolve(name, group) for name in names)}
-    return [inspection.FoundUnit(status, is_front=not n) for n, status in enumerate(named.values())]
+    is_supported, left_out = claims.level >= cluster_level.APPLICATIONS, find_skipped_units(skipped)
+    if len(named) > 1 and not is_supported:
+        feature = msg("feature.several_units", "protecting several units together")
+        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
+    if not (wanted := [status for unit, status in named.items() if unit not in left_out]):
+        raise click.UsageError(msg("protect.all_skipped", "--skip leaves no unit to protect"))
+    application = discovery.discover(
+        wanted, left_out, claims.units, _survey_machine(), is_new_group=True, follows_links=is_supported
+    )
+    obstacles = [*application.obstacles, *_describe_other_groups(application)]
+    for line in (*application.warnings, *(obstacles if force else ())):
+        report.warn(line)
+    if obstacles and not force:
+        report.obstacles += obstacles
+        summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
+        raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
+    return application.units
+
+
+def _describe_other_groups(application: discovery.Application) -> Iterator[str]:
+    """Yield an obstacle if a part of the application is protected, with the command that makes it one group."""
+    for link in application.protected_links[:1]:
+        unit = link.server if link.server in application.protected else link.client
+        group = application.protected[unit]
+        merges = (word for name in sorted({*application.protected.values()} - {group}) for word in ("--merge", name))
+        yield msg(
+            "protect.linked_to_group",
+            "{reason}, and group {group} protects {unit}; add '--skip {unit}', or move them together:\n  {command}",
+            reason=link.reason,
+            group=group,
+            unit=unit,
+            command=shlex.join(["hasys", "protect", *application.names, "--group", group, *merges]),
+        )
 
 
 def _resolve(name: str, group: str) -> UnitStatus:

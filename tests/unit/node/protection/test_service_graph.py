@@ -1,0 +1,143 @@
+"""The links between the services of a machine, and the applications that they form."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from hasys.model.service_protection import Listener
+from hasys.model.unit_status import UnitStatus
+from hasys.node.protection.discovery import Application, discover
+from hasys.node.protection.path_selection import PathSelection
+from hasys.node.protection.processes import ProcessFacts
+from hasys.node.protection.service_graph import ServiceGraph
+from hasys.node.protection.service_links import Service, find_links
+from hasys.node.protection.service_paths import RunningService
+from hasys.node.protection.service_survey import Survey
+from tests.support.messages import has_message
+
+
+def service(unit: str, text: str = "", *, public: int = 0, local: int = 0, **facts: Any) -> Service:
+    listeners = [Listener("tcp", port, host) for port, host in ((public, "::"), (local, "127.0.0.1")) if port]
+    settings = [(f"/etc/{unit}.conf:{number}", line) for number, line in enumerate(text.splitlines(), 1)]
+    return Service(unit, [unit], listeners=listeners, settings=settings, **facts)
+
+
+def graph(*services: Service) -> ServiceGraph:
+    return ServiceGraph({item.unit: item for item in services}, find_links(services, ["n1", "192.0.2.11"]))
+
+
+def find(*services: Service, skipped: tuple[str, ...] = (), protected: dict[str, str] | None = None) -> Application:
+    """Discover the application of the first service."""
+    running = {
+        item.unit: RunningService(UnitStatus({"Id": item.unit}), ProcessFacts(), (), PathSelection())
+        for item in services
+    }
+    survey = Survey(running, graph(*services))
+    return discover([running[services[0].unit].status], skipped, protected or {}, survey, is_new_group=True)
+
+
+NGINX = service("nginx", "fastcgi_pass unix:/run/fpm.sock;", public=80)
+PHP = service("php-fpm", socket_paths=["/run/fpm.sock"], libraries=["/usr/lib/php/mysqli.so"])
+MARIADB = service("mariadbd", local=3306, socket_paths=["/run/db.sock"])
+OPEN_MARIADB = service("mariadbd", public=3306)
+WORKER = service("worker", connections={3306: "127.0.0.1"})
+
+
+@pytest.mark.parametrize("first", range(4))
+def test_idle_stack_is_found_from_any_of_its_units(first: int) -> None:
+    stack = [NGINX, PHP, MARIADB, WORKER]
+    application = find(stack.pop(first), *stack, service("other", public=21))
+    assert [(item.status["Id"], item.after, item.local_endpoint, item.is_front) for item in application.units] == [
+        ("mariadbd", (), "/run/db.sock", False),
+        ("php-fpm", (), "/run/fpm.sock", False),
+        ("worker", ("mariadbd",), "", False),
+        ("nginx", ("mariadbd", "php-fpm"), "", True),
+    ]
+    assert not application.warnings
+
+
+@pytest.mark.parametrize(
+    ("text", "is_linked"),
+    [
+        ("proxy_pass http://127.0.0.1:8000/;", True),
+        ("server [::1]:8000;", True),
+        ("proxy_pass http://unix:/run/app.sock:/a;", True),
+        ('SetHandler "proxy:unix:/run/app.sock|fcgi://localhost"', True),
+        ("uwsgi_pass unix:///run/app.sock;", True),
+        ("worker.a.port=8000\nworker.a.host=localhost", True),
+        ("$r->connect('localhost', 8000);", True),
+        ("proxy_pass http://127.0.0.1:80001;", False),
+        ("proxy_pass http://192.0.2.110:8000;", False),
+        ("host = other\nport = 8000", False),
+    ],
+)
+def test_settings_that_name_a_local_server(text: str, is_linked: bool) -> None:
+    server = service("app", public=8000, socket_paths=["/run/app.sock"])
+    assert bool(graph(service("web", text), server).links) is is_linked
+
+
+@pytest.mark.parametrize(
+    ("text", "is_linked"),
+    [
+        ("$db = new mysqli('localhost', 'shop');", True),
+        ("define('DB_HOST', 'localhost');", True),
+        ("dbc_dbtype='mysql'\ndbc_dbserver=''", True),
+        ('"ENGINE": "django.db.backends.mysql",', True),
+        ("url = mysql://n1:secret@localhost/n1", True),
+        ("define('DB_HOST', 'db.example');", False),
+        ("adapter: mysql2\nhost: db.example", False),
+        ("url = mysql://shop@db.example/shop", False),
+    ],
+)
+def test_open_database_is_included_unless_the_client_names_another_host(text: str, is_linked: bool) -> None:
+    application = find(service("web", text, public=80, libraries=PHP.libraries), OPEN_MARIADB)
+    assert ("mariadbd" in application.names) is is_linked
+    assert not application.obstacles
+
+
+@pytest.mark.parametrize("text", ["DB_HOST=n1", "url=jdbc:mysql://192.0.2.11:3306/a", "new mysqli('192.0.2.11')"])
+def test_database_at_the_machines_own_address_is_an_obstacle(text: str) -> None:
+    web = service("web", text, public=80)
+    (obstacle,) = find(web, OPEN_MARIADB).obstacles
+    assert has_message(obstacle, "protect.link_own_address", unit="web")
+    assert not find(web, OPEN_MARIADB, protected={"mariadbd": "db"}).protected  # It is that group's virtual IP.
+
+
+def test_open_database_stays_alone_with_a_warning_about_its_local_client() -> None:
+    application = find(OPEN_MARIADB, WORKER)
+    assert application.names == ["mariadbd"]
+    assert has_message(application.warnings[0], "protect.client_left", unit="worker")
+
+
+def test_search_ends_at_skipped_and_protected_units() -> None:
+    skipped = find(NGINX, PHP, MARIADB, WORKER, skipped=("mariadbd",))
+    protected = find(NGINX, PHP, MARIADB, WORKER, protected={"mariadbd": "db"})
+    assert skipped.names == protected.names == ["php-fpm", "nginx"]
+    assert has_message(skipped.warnings[0], "protect.server_left", unit="mariadbd")
+    assert protected.protected == {"mariadbd": "db"}
+    assert protected.protected_servers["php-fpm"] == ["mariadbd"]
+
+
+def test_local_server_without_a_known_client_is_named() -> None:
+    assert has_message(find(NGINX, MARIADB).warnings[0], "protect.unlinked_servers", names="mariadbd")
+
+
+def test_mail_server_belongs_to_an_application_only_with_mailboxes() -> None:
+    web = service("web", "smtp=localhost:25\nimap=localhost:143\nresolver 127.0.0.1:53", public=80)
+    others = (service("postfix", public=25, libraries=["/lib/libmariadb.so"]), service("dns", local=53), MARIADB)
+    assert graph(web, *others).list_applications() == [["web"]]
+    assert graph(web, service("dovecot", public=143), *others).list_applications() == [["web", "dovecot", "postfix"]]
+
+
+def test_units_that_use_each_other_start_in_systemds_order_or_with_the_front_last() -> None:
+    web, app = service("web", "localhost:8000", public=80), service("app", "localhost:80", local=8000)
+    assert find(app, web).names == ["app", "web"]
+    assert find(replace(app, after=["web"]), web).names == ["web", "app"]
+
+
+def test_shared_data_links_units_without_ordering_them() -> None:
+    web, ftp = service("web", public=80, directories=["/var/www"]), service("ftp", directories=["/var/www/a"])
+    assert [item.after for item in find(web, ftp).units] == [(), ()]
