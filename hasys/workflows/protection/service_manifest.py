@@ -18,6 +18,7 @@ DEFAULT_TIMEOUT_SECONDS = 90
 STOP_MARGIN_SECONDS = 30
 """The time that the group's other resources get to stop after the service."""
 MAX_GROUP_STOP_SECONDS = 3600
+WORKER_RETRIES = 99
 MAX_NAME_LENGTH = 63
 
 _ROUTE_REPLIES = """\
@@ -126,6 +127,10 @@ def _application(profile: ServiceProfile, group: str, earlier: Sequence[_Member]
         spec = _unit_spec(part, [*after, *(names[unit] for unit in part.after)])
         if part.reports_readiness:  # The default would delay each link of the chain by a second.
             spec["restart"] = {"startTime": "0s"}
+        is_needed = part.unit == profile.unit or any(part.unit in other.after for other in profile.parts)
+        if not (is_needed or part.listeners or part.local_endpoint):
+            # Many workers exit after some jobs, and one that fails must not take the whole site down.
+            spec |= {"onStartFailure": "Continue", "restart": {"retries": WORKER_RETRIES, "backoff": "5s"}}
         yield "SystemdUnit", name, spec
         if check := choose_check(part, has_address=has_address, is_front=part.unit == profile.unit):
             yield "Monitor", _claim_name(f"{name}-answers", taken), check | _restart_action(name)

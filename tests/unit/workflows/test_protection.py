@@ -8,7 +8,7 @@ import pytest
 
 from hasys.api.schema.kinds import ref_of
 from hasys.model.errors import Refused
-from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile, SingleFile
+from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile, SingleFile, UnitProfile
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.protection.protect import load_manifest
@@ -58,6 +58,32 @@ def test_service_starts_after_its_files_and_address() -> None:
     first, second = (objects[name].replicated_directory.spec for name in ("dns-data", "dns-data-2"))
     assert (first.path, first.first_copy, list(first.exclude)) == ("/srv/zones: all", "n1", [])
     assert list(second.exclude) == ["cache"]
+
+
+def test_application_starts_in_order_and_is_handed_back_as_it_was_enabled() -> None:
+    database = UnitProfile("data.service", local_endpoint="127.0.0.1:5432", reports_readiness=True, stop_seconds=600)
+    worker = UnitProfile("worker.service", after=(database.unit,), boot_units=("shop.target",))
+    web = UnitProfile("web.service", after=(database.unit,), listeners=(Listener("tcp", 80, "::"),))
+    profile = ServiceProfile(
+        web.unit, Prerequisites("n1", web.unit), data_directories=("/srv/a",), parts=(database, worker, web)
+    )
+    head, *members = load_manifest(render_manifest(profile, "g", ["n1"], GroupAddresses(ADDRESS))).objects
+    units = {ref_of(obj).name: obj.systemd_unit.spec for obj in members if obj.HasField("systemd_unit")}
+    assert {name: (list(spec.after), spec.on_start_failure) for name, spec in units.items()} == {
+        "g-data-2": (["g-data"], pb.Stop),
+        "g-worker": (["g-data", "g-data-2"], pb.Continue),
+        "g-web": (["g-data", "g-ip", "g-data-2"], pb.Stop),
+    }
+    assert units["g-data-2"].restart.HasField("start_time")
+    monitors = (obj.monitor.spec for obj in members if obj.HasField("monitor"))
+    assert {spec.restart.resource: (spec.tcp.port, spec.at_virtual_ip) for spec in monitors} == {
+        "g-data-2": (5432, False),
+        "g-web": (80, True),
+    }
+    assert head.group.spec.failover.stop_timeout.seconds > 600 + 90
+    assert describe_group(head.group, members).handback.boot_units == {
+        part.unit: part.boot_units for part in profile.parts
+    }
 
 
 def test_remote_site_gets_its_address_only_when_its_node_is_in_the_group() -> None:

@@ -106,3 +106,27 @@ def test_skipped_path_inside_a_replicated_directory_is_reported_for_exclusion(tm
     selection = select(tmp_path, {"/var/lib/shop/cache/": ""}, PathEvidence({"shop"}), skipped=["/var/lib/shop/cache"])
     assert selection.data_directories == {"/var/lib/shop"}
     assert selection.excluded == {"/var/lib/shop/cache"}
+
+
+def test_certificate_of_certbot_selects_its_whole_directory(tmp_path: Path) -> None:
+    (tmp_path / "etc/letsencrypt/live").mkdir(parents=True)
+    (tmp_path / "etc/letsencrypt/live/cert.pem").symlink_to("../archive/cert1.pem")
+    tree = {"/etc/letsencrypt/archive/cert1.pem": "", "/etc/shop.conf": "cert /etc/letsencrypt/live/cert.pem"}
+    selection = select(tmp_path, tree, PathEvidence({"shop"}))
+    assert (selection.directories, selection.dependencies) == ({"/etc/letsencrypt"}, set())
+
+
+def test_links_out_of_a_data_directory_lead_to_data_or_to_software(tmp_path: Path) -> None:
+    (tmp_path / "srv/shop").mkdir(parents=True)
+    for name, target in (("uploads", "data/files"), ("a.jar", "usr/share/a.jar"), ("broken", "none"), ("top", "")):
+        (tmp_path / "srv/shop" / name).symlink_to(f"../../{target}")
+    selection = select(tmp_path, {"/data/files/": "", "/usr/share/a.jar": ""}, PathEvidence({"shop"}))
+    assert (selection.directories, selection.dependencies) == ({"/srv/shop", "/data/files"}, {"/usr/share/a.jar"})
+
+
+def test_files_of_other_programs_next_to_the_configuration_stay_local(tmp_path: Path) -> None:
+    declared = ["/etc/docker/registry/config.yml", "/etc/dhcp/dhcpd.conf"]
+    tree = dict.fromkeys((*declared, "/etc/dhcp/dhclient.conf"), "")
+    selection = select(tmp_path, tree, PathEvidence({"docker-registry"}, declared=declared))
+    assert selection.directories == {"/etc/docker/registry", "/etc/dhcp"}
+    assert selection.excluded == {"/etc/dhcp/dhclient.conf"}
