@@ -69,6 +69,7 @@ def test_protect_a_service(servers: Servers, page: Reader) -> None:
     page.run_through("--to n1")
     assert _orders(servers, address) == ["keyboard", "mouse"]
 
+    page.skip("--group shop", "tests/e2e/applications/test_discovery.py takes it on a server that runs the shop")
     _protect_web_server(servers, page)
 
     servers.write("n1", "/etc/systemd/system/myapp.service", MYAPP_UNIT)
