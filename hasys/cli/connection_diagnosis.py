@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hasys.api.client import Context
 from hasys.config import API_PORT
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.util.verifying_tls import create_verifying_context
 
@@ -29,7 +30,7 @@ def diagnose_unreachable(context: Context) -> str:
             "the certificate {certificate} expired on {expiry_date}; run 'hasys cert renew {directory}'",
             certificate=context.certificate,
             expiry_date=expiry_date,
-            directory=context.certificate.parent,
+            directory=shell_word(context.certificate.parent),
         )
     try:
         tls_context = create_verifying_context(context.ca)

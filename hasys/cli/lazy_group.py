@@ -217,8 +217,10 @@ def _wrap_for_terminal(message: str) -> str:
     from rich.console import Console
     from rich.text import Text
 
-    console = Console(stderr=True)
-    lines = [line for text in message.split("\n") for line in Text(text).wrap(console, console.width)]
+    from hasys.cli.output.tables import wrap_text
+
+    width = Console(stderr=True).width
+    lines = [line for text in message.split("\n") for line in wrap_text(Text(text), width, may_overflow=True)]
     return "\n".join(line.plain.rstrip() for line in lines)
 
 

@@ -30,6 +30,7 @@ from hasys.guard.worker_thread import WorkerThread
 from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder_actions import Effect
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.node_fault import NodeFault
@@ -155,7 +156,7 @@ def wipe_instructions(path: Path) -> str:
     return msg(
         "arbiter_disk.wipe_advice",
         "stop both nodes, then: dd if=/dev/zero of={path} bs={size} count={count} conv=fsync,notrunc",
-        path=path,
+        path=shell_word(path),
         size=AREA_BYTES,
         count=AREA_COUNT,
     )

@@ -19,6 +19,7 @@ from hasys.config.arbiter import NFS, SMB
 from hasys.guard.arbiter_disk import AREA_BYTES, TornWrite
 from hasys.guard.arbiter_storage import StorageSlot, damaged_error, decode_record, encode_record, stale_read_message
 from hasys.lease.arbiter_records import Record, Write
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
@@ -108,7 +109,7 @@ class Share:
         self._advice = msg(
             "arbiter_disk.wipe_advice",
             "stop both nodes, then: dd if=/dev/zero of={path} bs={size} count={count} conv=fsync,notrunc",
-            path=self.path,
+            path=shell_word(self.path),
             size=AREA_BYTES,
             count=AREA_COUNT,
         )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable
 
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.output_decoding import decode_korean
@@ -62,7 +63,7 @@ def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
                 "encoding.unknown",
                 "{path}:{line}: not UTF-8, and not clearly Korean (CP949); save the file as UTF-8, or, if it "
                 "was written on Korean Windows, run: iconv -f CP949 -t UTF-8 {path}",
-                path=name,
+                path=shell_word(name),
                 line=line,
             )
         )

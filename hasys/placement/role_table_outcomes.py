@@ -380,8 +380,9 @@ def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
         builder.groups[name],
         builder.view,
         msg(
-            "placement.degraded_needs_switchover",
-            "{cause}; {reason}; run 'hasys switchover'",
+            "placement.degraded_until_switchover",
+            "{cause}; {reason}; run 'hasys switchover {group}'",
+            group=name,
             cause=cause,
             reason=_explain_no_automatic_move(builder, name),
         ),
@@ -470,8 +471,9 @@ def _await_manual_placement(builder: DecisionBuilder, name: str, cause: str) -> 
         return Phase.STOPPED, concat(reason, "; ", last_cause) if last_cause else reason
     return Phase.STOPPED, (
         msg(
-            "placement.unassigned_needs_operator",
-            "not assigned to any node, and {reason}; run 'hasys resume' or 'hasys switchover'",
+            "placement.unassigned_until_resumed",
+            "not assigned to any node, and {reason}; run 'hasys resume {group}' or 'hasys switchover {group}'",
+            group=name,
             reason=_explain_no_automatic_move(builder, name),
         )
         + (concat("; ", last_cause) if last_cause else "")
@@ -480,8 +482,9 @@ def _await_manual_placement(builder: DecisionBuilder, name: str, cause: str) -> 
 
 def _await_manual_switchover(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     return Phase.BLOCKED, msg(
-        "placement.blocked_needs_switchover",
-        "{cause}; {reason}; run 'hasys switchover', or repair the node",
+        "placement.blocked_until_switchover",
+        "{cause}; {reason}; run 'hasys switchover {group}', or repair the node",
+        group=name,
         cause=cause,
         reason=_explain_no_automatic_move(builder, name),
     )
@@ -493,8 +496,9 @@ def _await_manual_retry(builder: DecisionBuilder, name: str, cause: str) -> Phas
     if builder.groups[name].phase is not phase:
         _count_failure(builder, name, cause)
     return phase, msg(
-        "placement.failed_needs_retry",
-        "{cause}; {reason}; run 'hasys retry' or 'hasys switchover'",
+        "placement.failed_until_retry",
+        "{cause}; {reason}; run 'hasys retry {group}' or 'hasys switchover {group}'",
+        group=name,
         cause=cause,
         reason=_explain_no_automatic_move(builder, name),
     )

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from hasys.resources.systemd_unit.systemctl import Systemctl
 
 SWITCHOVER_HINT = msg(
-    "resource.test_with_switchover", "to test it for real, run 'hasys switchover' during off-peak hours"
+    "resource.test_with_switchover", "to test it for real, run 'hasys switchover GROUP' during off-peak hours"
 )
 """The advice that ends the reason why a group cannot be drilled."""
 

@@ -66,7 +66,7 @@ def test_broken_service_is_reported_and_starts_once_repaired(cluster: SimulatedC
     cluster.nodes.starts_fail = True
     failed = cluster.run("recover", "db", "--yes", "--accept-loss")
     assert failed.exit_status == 1, failed.terminal.getvalue()
-    assert has_message(failed.terminal.getvalue().splitlines()[-1], "placement.failed_needs_retry")
+    assert has_message(failed.terminal.getvalue().splitlines()[-1], "placement.failed_until_retry")
     assert not any(step.spec.force for step in failed.steps)
     cluster.nodes.starts_fail = False
     assert has_message(cluster.must_run("recover", "--yes"), "recover.serving")

@@ -18,7 +18,7 @@ from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import group_option
-from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE
+from hasys.cli.output.drill_report import format_overdue_drill
 from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code
@@ -75,7 +75,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
                 f"{group.name} failed its drill on {group.drill.node}: {group.drill.trouble}",
             )
         if group.drill_overdue:
-            yield MonitoringPluginStatus.WARNING, f"{group.name}: {DRILL_OVERDUE_MESSAGE}"
+            yield MonitoringPluginStatus.WARNING, f"{group.name}: {format_overdue_drill(group.name)}"
         for resource_view in group.resources:
             for replica in resource_view.copies:
                 if problem := _replica_problem(replica):

@@ -21,6 +21,7 @@ from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.cli.router_setup import accept_router, recommend_policy
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.detection import Detection
 from hasys.model.durations import UNITS, parse_nanoseconds
@@ -287,7 +288,13 @@ def init(
     else:
         _print_next_steps(plan, out)
     if first_group:
-        echo(msg("cli_init.then_apply", "  then: hasys apply -f {path} --wait", path=out / first_group.filename))
+        echo(
+            msg(
+                "cli_init.then_apply",
+                "  then: hasys apply -f {path} --wait",
+                path=shell_word(out / first_group.filename),
+            )
+        )
 
 
 def _check_machine(plan: ClusterPlan, *, start: bool | None) -> None:

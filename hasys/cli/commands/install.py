@@ -13,6 +13,7 @@ import click
 from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
 from hasys.config.node_yaml_parser import load
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.node.installation.systemd_unit_installer import (
     UNIT_DIR,
@@ -65,7 +66,7 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
                 "the keys and data in {path} were kept; to start the node again: "
                 "hasys install --config {config} --start",
                 path=config.path.parent,
-                config=config.path,
+                config=shell_word(config.path),
             )
         )
         return

@@ -169,7 +169,7 @@ def _print_login_link(data_dir: object, database: str, name: str) -> None:
             msg(
                 "cli_manager.link_needs_code",
                 "{user} also needs a code from the authenticator app or a recovery code; if both are lost, run "
-                "'hasys manager reset-second-factor'",
+                "'hasys manager reset-second-factor {user}'",
                 user=name,
             )
         )

@@ -11,6 +11,7 @@ import click
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.node.installation import upgrade_restart
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
@@ -106,7 +107,7 @@ def _print_installation_advice(unit_dir: Path) -> None:
             msg(
                 "cli_renew.switch_installation",
                 "to switch a node to this installation: hasys install --config {path} --apply && hasys renew",
-                path=path,
+                path=shell_word(path),
             )
         )
     for idle_path in upgrade_restart.configs_without_service(unit_dir):
@@ -114,6 +115,6 @@ def _print_installation_advice(unit_dir: Path) -> None:
             msg(
                 "cli_renew.start_existing_node",
                 "to start the node that was previously set up here: hasys install --config {path} --start",
-                path=idle_path,
+                path=shell_word(idle_path),
             )
         )

@@ -192,7 +192,8 @@ class ConsoleMenu:
             raise Refused(
                 msg(
                     "menu.not_a_service",
-                    "{node} is not installed as a systemd service; run 'hasys install', or use the tool that starts "
+                    "{node} is not installed as a systemd service; run 'hasys install --config FILE --start', "
+                    "or use the tool that starts "
                     "hasys on this machine",
                     node=config.name,
                 )

@@ -24,7 +24,7 @@ from hasys.api.schema.protobuf_time_conversion import (
 )
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
-from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
+from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
 from hasys.cli.output.printing import (
     TimeFormatter,
     format_role_and_site,
@@ -357,7 +357,7 @@ def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> s
     ]
     drill = [
         format_drill_summary(group.drill, time_formatter) if group.HasField("drill") else "",
-        DRILL_OVERDUE_MESSAGE if group.drill_overdue else "",
+        format_overdue_drill(group.name) if group.drill_overdue else "",
     ]
     return "; ".join(
         translate(part)

@@ -8,7 +8,11 @@ from hasys.cli.output.printing import TimeFormatter
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
-DRILL_OVERDUE_MESSAGE = msg("drill_summary.overdue", "the last drill is too old; run 'hasys drill' for details")
+
+def format_overdue_drill(group: str) -> str:
+    return msg(
+        "drill_summary.group_overdue", "the last drill is too old; run 'hasys drill {group}' for details", group=group
+    )
 
 
 def format_drill_summary(report: pb.DrillReport, time_formatter: TimeFormatter) -> str:

@@ -18,7 +18,7 @@ from rich.text import Text
 from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_context_selection import CommandFunction
-from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
+from hasys.cli.output.tables import MESSAGE_INDENT, Pasteable, Table, TableLayout, wrap_text
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
 from hasys.v1.api_pb2 import MemberView, NodeView
@@ -160,7 +160,7 @@ def print_renderables(parts: Iterable[RenderableType]) -> None:
 
 
 def print_message(text: str) -> None:
-    """Translate a message and print it wrapped to the terminal's width. Do not use this for text that users copy."""
+    """Translate a message and print it wrapped to the terminal's width. Commands stay whole."""
     print_wrapped(translate(text), 0)
 
 
@@ -183,7 +183,7 @@ def wrap_lines(text: str, width: int, indent: int = MESSAGE_INDENT) -> Iterator[
         if cell_len(line) <= width:
             yield line.rstrip()
             continue
-        first, *more = wrap_text(Text(line), width - margin)
+        first, *more = wrap_text(Text(line), width - margin, may_overflow=True)
         yield first.plain
         yield from (" " * margin + rest.plain for rest in more)
 
@@ -194,7 +194,7 @@ def render_to_text(console: Console, part: RenderableType) -> str:
     Lines that are wider than the terminal are not cropped, because the terminal wraps them.
     """
     with console.capture() as captured:
-        console.print(part, crop=False)
+        console.print(Pasteable(part), crop=False)
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 

@@ -4,6 +4,7 @@ If a table is too wide, the columns that only repeat a row's message are omitted
 message or a command) is printed beside its row if it fits on one line, and otherwise below the row at full width.
 Columns that do not fit are appended to the message, each after its heading. A row whose name is longer than its column
 continues on a second line. Only a word that is longer than a whole line is broken, preferably after a comma or a slash.
+A printed command is never broken: the terminal wraps it without a line break, so that it can be pasted.
 
 Widths are measured in screen cells, so 서버 has a width of four.
 """
@@ -17,8 +18,10 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, RenderResult
+from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 from rich.text import Text
+
+from hasys.model.advised_commands import find_commands
 
 COLUMN_GAP = 2
 """The number of spaces between two columns."""
@@ -32,6 +35,7 @@ _MAX_SHRUNK_FRACTION = 2 / 3
 """A column is shrunk only if all but a few of its cells fit into this fraction of its width."""
 _EMPTY_CELLS = ("", "-")
 _ITEM_SEPARATOR = "   "
+_COMMAND_MASK = "\0"
 _WORD = re.compile(r"\S+\s*|\s+")
 _WORD_PART = re.compile(r"[^,/]*[,/]\s*|[^,/]+")
 
@@ -71,7 +75,7 @@ class TableLayout:
             if " " in cell.plain.strip():
                 self._text_widths[index] = max(self._text_widths[index], cell.cell_len)
 
-    def render_row(self, row: Row, width: int) -> list[Text]:
+    def render_row(self, row: Row, width: int, *, may_overflow: bool = False) -> list[Text]:
         """Return the lines of one row for a terminal of the given width."""
         if width not in self._placements:
             self._placements[width] = self._fit_columns_to_width(width)
@@ -97,7 +101,7 @@ class TableLayout:
         offset = max(placement.starts[-1], lines[-1].cell_len + COLUMN_GAP)
         available = width - offset
         if message.cell_len <= available or (available >= MIN_WRAP_WIDTH and not overflow_cells):
-            first, *rest = wrap_text(message, max(available, 1))
+            first, *rest = wrap_text(message, max(available, 1), may_overflow=may_overflow)
             last_line = _join_cells((lines[-1], first), (0, offset))
             return [
                 *lines[:-1],
@@ -108,7 +112,7 @@ class TableLayout:
             *lines,
             *(
                 _join_cells((Text(), continuation), (0, MESSAGE_INDENT))
-                for continuation in wrap_text(message, width - MESSAGE_INDENT)
+                for continuation in wrap_text(message, width - MESSAGE_INDENT, may_overflow=may_overflow)
             ),
         ]
 
@@ -171,14 +175,14 @@ class Table:
             layout.record_cell_widths(row)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        for line in self._render_lines(options.max_width):
+        for line in self.render_lines(options.max_width):
             yield from line.render(console, end="\n")
 
-    def _render_lines(self, width: int) -> Iterator[Text]:
+    def render_lines(self, width: int, *, may_overflow: bool = False) -> Iterator[Text]:
         if self._headings:
             yield self._layout.render_headings(width)
         for row in self._rows:
-            yield from self._layout.render_row(row, width)
+            yield from self._layout.render_row(row, width, may_overflow=may_overflow)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,23 +192,48 @@ class SummaryLine:
     items: Sequence[Text]
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        return self.render_lines(options.max_width)
+
+    def render_lines(self, width: int) -> Iterator[Text]:
         line = Text()
         for item in self.items:
-            if line and line.cell_len + len(_ITEM_SEPARATOR) + item.cell_len > options.max_width:
+            if line and line.cell_len + len(_ITEM_SEPARATOR) + item.cell_len > width:
                 yield line
                 line = Text()
             line = Text(_ITEM_SEPARATOR).join([line, item]) if line else item
         yield line
 
 
-def wrap_text(text: Text, width: int) -> list[Text]:
+@dataclass(frozen=True, slots=True)
+class Pasteable:
+    """Renders a part with its commands unbroken, even those wider than the terminal. A live view would crop them."""
+
+    part: RenderableType
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        part, width = self.part, options.max_width
+        if isinstance(part, Group | SummaryLine):
+            yield from map(Pasteable, part.renderables if isinstance(part, Group) else part.render_lines(width))
+        elif isinstance(part, Table):
+            for line in part.render_lines(width, may_overflow=True):
+                yield from line.render(console, end="\n")
+        elif isinstance(part, Text) and find_commands(part.plain):
+            for paragraph in part.split(allow_blank=True):
+                for line in wrap_text(paragraph, width, may_overflow=True):
+                    yield from Text().append_text(line).render(console, end="\n")
+        else:
+            yield part
+
+
+def wrap_text(text: Text, width: int, *, may_overflow: bool = False) -> list[Text]:
     """Wrap text at spaces to the given width.
 
     A word that is longer than a line is broken after a comma or a slash or, failing that, at the end of the line.
+    With ``may_overflow``, a command stays whole even if it is longer than a line.
     """
     breaks, used = [], 0
-    for offset, piece in _unbreakable_pieces(text.plain, width):
-        if used and used + cell_len(piece.rstrip()) > width:
+    for offset, piece in _unbreakable_pieces(text.plain, width, may_overflow):
+        if used and used + cell_len(piece.rstrip()) > width and text.plain[:offset].strip():
             breaks.append(offset)
             used = 0
         used += cell_len(piece)
@@ -214,11 +243,14 @@ def wrap_text(text: Text, width: int) -> list[Text]:
     return lines
 
 
-def _unbreakable_pieces(text: str, width: int) -> Iterator[tuple[int, str]]:
+def _unbreakable_pieces(text: str, width: int, may_overflow: bool) -> Iterator[tuple[int, str]]:
     """Yield the offset and text of each piece that must stay on one line."""
-    for word in _WORD.finditer(text):
-        if cell_len(word[0].rstrip()) <= width:
-            yield word.start(), word[0]
+    masked = text
+    for start, end in find_commands(text) if may_overflow and cell_len(text) > width else ():
+        masked = masked[:start] + _COMMAND_MASK * (end - start) + masked[end:]
+    for word in _WORD.finditer(masked):
+        if _COMMAND_MASK in word[0] or cell_len(word[0].rstrip()) <= width:
+            yield word.start(), text[word.start() : word.end()]
             continue
         for part in _WORD_PART.finditer(word[0]):
             offset = word.start() + part.start()

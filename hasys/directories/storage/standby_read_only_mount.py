@@ -20,6 +20,7 @@ from hasys.directories.storage import bind_mounts, incarnation
 from hasys.linux import selinux
 from hasys.linux.syscalls import call_libc
 from hasys.model import mount_table
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
@@ -181,7 +182,7 @@ def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mou
             msg(
                 "directory_replica.is_a_file",
                 "{path} is a file; replicate it with a ConfigFile, which 'hasys new directory {path}' writes",
-                path=path,
+                path=shell_word(path),
             )
         )
     if not stat.S_ISDIR(status.st_mode):

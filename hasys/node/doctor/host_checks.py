@@ -21,6 +21,7 @@ from hasys.guard.arbiter_disk import ArbiterDevice, ArbiterSlot
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.linux import cgroup, syscalls
 from hasys.linux.procfs import read_value
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import format_seconds
@@ -454,7 +455,7 @@ def check_certificate(check: str, path: Path) -> Finding:
         msg(
             "doctor.renew_certificate",
             "run 'hasys cert renew {path} --ca DIR', or check whether the clock is ahead",
-            path=path.parent,
+            path=shell_word(path.parent),
         )
         if remaining_days < _EXPIRY_WARNING_DAYS
         else ""

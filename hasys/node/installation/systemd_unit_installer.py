@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.doctor.firewall import check_firewall
@@ -77,7 +78,7 @@ def install_service(
                 "install.root_required_to_install",
                 "cannot write to {directory}; run 'hasys install --config {path} --start' as root",
                 directory=unit_dir,
-                path=path,
+                path=shell_word(path),
             )
         )
     if command_files:

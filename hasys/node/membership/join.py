@@ -20,6 +20,7 @@ from hasys.api.join.client import JoinHandler, JoinOffer, TokenUsed, fetch_files
 from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
 from hasys.config.node_yaml_parser import load
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node import paths as node_paths
@@ -148,7 +149,7 @@ class JoinAttempt:
                         "cluster with that name, add --home {path}-2; otherwise, first run "
                         "'hasys leave --config {config}'",
                         path=cluster_dir,
-                        config=next(cluster_dir.glob("*/node.yaml")),
+                        config=shell_word(next(cluster_dir.glob("*/node.yaml"))),
                     )
                 )
             if (cluster_dir / "ca").exists() and not any(cluster_dir.glob("*/node.yaml")):
@@ -157,7 +158,7 @@ class JoinAttempt:
                         "join.leftover_directory",
                         "{path} still has the keys of an earlier member; move it away with 'mv {path} {path}.old', and "
                         "run this command again",
-                        path=cluster_dir,
+                        path=shell_word(cluster_dir),
                     )
                 )
             raise Refused(

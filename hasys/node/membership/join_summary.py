@@ -103,9 +103,9 @@ def describe_groups_without_node(node: str, groups: Sequence[str]) -> str:
     return msg(
         "join.groups_without_node",
         "these groups will not use {node}: {groups}; unless {node} replaces another server, install their software "
-        "there and run 'hasys member include {node} GROUP'",
+        "there and run 'hasys member include {node} {groups}'",
         node=node,
-        groups=", ".join(groups),
+        groups=" ".join(groups),
     )
 
 

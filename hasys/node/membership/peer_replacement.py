@@ -260,7 +260,7 @@ def _wait(is_done: Callable[[], bool], config: NodeConfig, role: str) -> None:
         raise TimedOut(
             msg(
                 "peer_replacement.process_not_ready",
-                "the {role} of {node} has not adopted the change; see 'hasys logs', then run the command again",
+                "the {role} of {node} has not adopted the change; see 'hasys logs {node}', then run the command again",
                 role=role,
                 node=config.name,
             )

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from hasys.directories.storage.metadata_removal import remove_metadata
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
@@ -71,7 +72,7 @@ def hand_back(request: Handback, node: str) -> Findings:
                 "unprotect.start_database_yourself",
                 "hasys does not know the unit of the database in {path}; start it with its unit, or with "
                 "'pg_ctl start -D {path}'",
-                path=name,
+                path=shell_word(name),
             )
             for name, own_units in database_units.items()
             if is_holder and not own_units

@@ -28,7 +28,9 @@ def fence_groups(config: NodeConfig) -> None:
     with suppress(OSError):  # Without a run directory there is no guard. Otherwise the wait below fails.
         agent_restart.announce_stop(config.run_dir)
     timeout = config.initial_cluster_timing().agent_grace + _FENCE_TIMEOUT_SECONDS
-    pending = msg("lone_node.fence_pending", "the groups are not fenced yet; see 'hasys logs'")
+    pending = msg(
+        "lone_node.not_fenced_yet", "the groups are not fenced yet; see 'hasys logs {node}'", node=config.name
+    )
     asyncio.run(with_timeout(timeout, _wait_until_fenced(config), lambda: pending))
 
 

@@ -15,6 +15,7 @@ from graphlib import CycleError, TopologicalSorter
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import ref_of, unwrap_resource
 from hasys.config import NodeConfig
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name
@@ -253,7 +254,11 @@ def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bo
     """
     if not is_service_installed(config):
         raise Refused(
-            msg("standalone.not_installed", "first run 'hasys install --config {path} --apply'", path=config.path)
+            msg(
+                "standalone.not_installed",
+                "first run 'hasys install --config {path} --apply'",
+                path=shell_word(config.path),
+            )
         )
     clusters = [find_cluster(name) for name in record.databases]
     replace_file(config.standalone_marker, dataclass_json.encode(replace(record, is_prepared=False)))

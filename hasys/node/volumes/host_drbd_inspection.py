@@ -14,6 +14,7 @@ import anyio
 from hasys.linux import drbd
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
@@ -200,7 +201,7 @@ def check_disk_empty_and_unused(path: str) -> tuple[str, int]:
                 "volume_step.disk_not_empty",
                 "{path} is not empty ({contents}); if its contents are not needed, run on that node: wipefs -a "
                 "{path} && head -c1M /dev/zero >{path}",
-                path=path,
+                path=shell_word(path),
                 contents=contents,
             )
         )

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from hasys.linux.procfs import read_value
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_endpoints import check_socket_directories, split_list
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -221,7 +222,7 @@ def _version_of(config_dir: Path, units: Sequence[ServerUnit]) -> int:
         msg(
             "postgresql.not_a_data_directory",
             "{path} is not a PostgreSQL data directory on this node; create it with 'initdb -D {path}'",
-            path=data,
+            path=shell_word(data),
         )
     )
 

@@ -21,6 +21,7 @@ from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat
 from hasys.model import mount_table as tables
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg, program_output
 from hasys.model.mount_table import Mount
 from hasys.resources import spec_defaults
@@ -277,7 +278,7 @@ class SharedDiskDriver(Driver):
                     "shared_disk.mount_missing",
                     "mount succeeded, but {device} is not mounted on {path}",
                     device=self._device,
-                    path=self._point,
+                    path=shell_word(self._point),
                 )
             )
         if selinux.mode():

@@ -229,7 +229,7 @@ def check_can_lose_node(objects: GroupObjects, node: str) -> None:
         raise Refused(
             msg(
                 "group_nodes.still_assigned",
-                "group {group} is still assigned to {node}; move it first with 'hasys failover {group}' if {node} "
+                "group {group} is still assigned to {node}; move it first with 'hasys switchover {group}' if {node} "
                 "has failed, or with 'hasys drain {node}'",
                 node=node,
                 group=objects.name,

@@ -324,7 +324,7 @@ async def _unless_node_is_lost(cluster: Client, node: str, response: Awaitable[S
 def _notes_of(node: str, report: StepReport) -> list[str]:
     more = msg(
         "major_upgrade.more_notes",
-        "further notes in 'hasys logs' on {node}: {count}",
+        "further notes in 'hasys logs {node}' on {node}: {count}",
         node=node,
         count=report.omitted_notes,
     )

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import VolumeState
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
@@ -120,7 +121,13 @@ async def resolve(
             image=image,
         )
     )
-    on_progress(msg("volume_workflow.inspect_image", "  to inspect it there: mount -o loop {image} /mnt", image=image))
+    on_progress(
+        msg(
+            "volume_workflow.inspect_image",
+            "  to inspect it there: mount -o loop {image} /mnt",
+            image=shell_word(image),
+        )
+    )
     quarantine = volume_steps.quarantine(volume.group, volume.name, volume.spec.device, image)
     try:
         entry = await call_step(cluster, victim, quarantine, description)

@@ -189,7 +189,7 @@ def test_a13_manual_and_paused_groups_wait_for_operator_while_another_fails_over
     harness.wait_blocked(
         "manual",
         pattern("placement.node_lost", node="n1"),
-        pattern("placement.blocked_needs_switchover", reason=english("placement.policy_manual")),
+        pattern("placement.blocked_until_switchover", reason=english("placement.policy_manual")),
     )
     harness.wait_blocked("paused", pattern("placement.node_lost", node="n1"), pattern("placement.policy_paused"))
     assert [name for name, epoch in harness.epochs().items() if epoch != before[name]] == ["auto"]

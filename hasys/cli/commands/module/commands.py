@@ -25,6 +25,7 @@ from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.modules import builtin, signed_archive, templates
@@ -236,7 +237,7 @@ def new_module(folder: Path) -> None:
         msg(
             "cli_module.example_created",
             "{path}: read module.yaml and objects.yaml, then run: hasys module check {path}",
-            path=folder,
+            path=shell_word(folder),
         )
     )
 
@@ -370,7 +371,7 @@ def _install(
         create_and_sync_file(out, plan.manifest, PUBLIC_MODE)
         for step in plan.steps:
             print_message(msg("cli_module.step_on_every_server", "  on every server: {step}", step=step))
-        print_message(msg("cli_module.now_apply", "  now: hasys apply -f {path} --wait", path=out))
+        print_message(msg("cli_module.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(out)))
         return
     manifests = run_with_client(lambda cluster: manifests_to_apply(cluster, plan))
     # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.

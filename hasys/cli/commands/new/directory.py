@@ -13,6 +13,7 @@ from hasys.api.schema.string_formats import check_directory, check_exclusion, ch
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.output_translation import echo
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import check_replicable_file, is_within
@@ -122,7 +123,7 @@ def prepare(
         echo(msg("cli_new.stop_users_first", "  first: {cause}; {advice}", cause=users, advice=stop_hint))
     if addresses is not None:
         addresses.report_site_address_hints(echo, file)
-    echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
+    echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(file)))
 
 
 def _inspect_file(path: str, directory: str) -> SingleFile:

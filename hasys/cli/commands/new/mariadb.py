@@ -8,6 +8,7 @@ from pathlib import Path
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.output_translation import echo
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.node.new_services import mariadb
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
@@ -38,5 +39,5 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
         )
     )
     addresses.report_site_address_hints(echo, file)
-    echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
+    echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(file)))
     echo(msg("cli_new.then_mariadb", "  then: mariadb --defaults-file={login_file}", login_file=login_file))

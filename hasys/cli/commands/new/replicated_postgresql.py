@@ -11,6 +11,7 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import echo, translate
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.membership.machine_verification import load_local_members
@@ -80,7 +81,7 @@ def prepare(
             )
         )
     if not will_apply:
-        echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
+        echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(file)))
     password = set_initial_password(installation)
     password_hint = (
         msg(

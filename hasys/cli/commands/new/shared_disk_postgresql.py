@@ -6,6 +6,7 @@ from pathlib import Path
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.output_translation import echo
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.node.new_services.empty_disk import check_disk_empty_and_unused
 from hasys.node.new_services.postgresql import (
@@ -38,7 +39,7 @@ def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, wi
         )
     )
     if not will_apply:
-        echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
+        echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(file)))
     echo(
         msg(
             "cli_new.then_psql",

@@ -203,7 +203,7 @@ def _report_backups(report: pb.PostgreSQLBackupStatus, backups: Sequence[Backup]
 def _restart_message() -> str:
     return msg(
         "postgresql_backup.restart_needed",
-        "archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart'",
+        "archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart GROUP'",
     )
 
 

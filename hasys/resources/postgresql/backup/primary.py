@@ -186,7 +186,7 @@ class BackupRunner:
                 msg(
                     "postgresql_backup.repository_host",
                     "pgBackRest takes backups only on its repository host; schedule them there, and run 'hasys "
-                    "postgresql backup setup --full-every 0s'",
+                    "postgresql backup setup GROUP --full-every 0s'",
                 )
             ) from None
         self._state.set_warning("fallback", fallback)

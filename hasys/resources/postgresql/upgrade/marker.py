@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -68,7 +69,7 @@ def read(cluster: PostgresCluster) -> UpgradeMarker | None:
                 "major_upgrade.marker_unreadable",
                 "cannot read {path}, which records a major upgrade: {output}; if root no longer owns it, run "
                 "'chown root {path}'",
-                path=file,
+                path=shell_word(file),
                 output=e,
             )
         ) from None
