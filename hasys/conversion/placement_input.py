@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from hasys.api.schema import differences, fence_levels
+from hasys.api.schema import differences, fence_levels, proofs
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
@@ -125,6 +125,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         },
         differences=(summaries := differences.summarize(differences.evaluate(group))),
         compared_with=differences.reference_node(group) if summaries else "",
+        failed_proofs=proofs.explain_failures(group, members.values()),
         adoption=_adoption_of(group),
         **_directory_fields(members, {node.name for node in spec.nodes}),
     )

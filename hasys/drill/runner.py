@@ -20,11 +20,11 @@ from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.monitors.agent_state_for_checks import AgentState
-from hasys.monitors.base import CheckContext, CheckResult
+from hasys.monitors.base import CheckContext
 from hasys.monitors.check_dry_run import InterfaceSnapshot
 from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
-from hasys.monitors.task import run_check
+from hasys.monitors.task import run_check, wait_for_success
 from hasys.placement import start_order
 from hasys.placement.start_order import StepState
 from hasys.resources.adoption_records import RuntimeRecords
@@ -42,6 +42,8 @@ from hasys.v1 import objects_pb2 as pb
 RUN_DIR = Path("/run/hasys-drill")
 MIN_UPTIME_SECONDS = 3.0
 """The time for which all resources must stay up, which is long enough to notice a program that exits at once."""
+_PROOF_PATIENCE = 2
+"""The factor for the start delay of a proof, because a drill has the lowest priority and cold caches."""
 _LOOPBACK_INDEX = 1
 """The index of the only interface in the sandbox."""
 _DRILLED_CHECKS = ("process", "process_count", "tcp", "http", "script")
@@ -197,7 +199,7 @@ async def _start_group(runners: Sequence[_ResourceRunner], changes: _ChangeSigna
 async def _run_monitor(
     monitor: pb.Monitor, node: str, resources: Mapping[str, Mapping[str, Resource]], base: Path
 ) -> Step:
-    """Run a monitor until one check succeeds, for at most as many checks as its failure threshold."""
+    """Run a monitor until one check succeeds, during its start delay and then up to its failure threshold."""
     spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
     # Each kind is a field of the spec.
     is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]
@@ -213,17 +215,19 @@ async def _run_monitor(
         lambda group, name: None,
     )
     commands = MonitorCommandRunner(Cgroup(base / AGENT_DIR / f"{group}.{name}"))
-    began, result = anyio.current_time(), CheckResult()
+    began, delay, timeout = anyio.current_time(), seconds(spec.start_delay), seconds(spec.timeout)
     try:
         check = CheckFactory().create(spec, CheckContext(group, name, commands, agent_state, node, environment))
     except (HasysError, ValueError, OSError) as e:
         return _make_report_step(monitor, Outcome.FAILED, 0, str(e))
-    await anyio.sleep(seconds(spec.start_delay))
-    for attempt in range(spec.failures):
-        await anyio.sleep(seconds(spec.interval) if attempt else 0)
-        result = await run_check(check, seconds(spec.timeout))
+    if spec.HasField("process") or spec.HasField("process_count"):  # A program that exits at once must not pass.
+        await anyio.sleep(min(delay, MIN_UPTIME_SECONDS))
+    result = await wait_for_success(check, timeout, delay * (_PROOF_PATIENCE if spec.HasField("proof") else 1))
+    for _ in range(0 if delay and spec.HasField("proof") else spec.failures - 1):
         if result.ok:
             break
+        await anyio.sleep(seconds(spec.interval))
+        result = await run_check(check, timeout)
     outcome = Outcome.OK if result.ok else Outcome.FAILED
     return _make_report_step(monitor, outcome, anyio.current_time() - began, result.error)
 

@@ -357,6 +357,8 @@ class Group:
     They affect only the reported redundancy, and never a placement decision.
     """
     compared_with: str = ""
+    failed_proofs: Mapping[str, str] = field(default_factory=dict)
+    """The cause for each node on which the last proof failed. It affects only the reported redundancy."""
     adoption: GroupAdoption | None = None
 
     def outdated_data_reason(self, node: str) -> str:

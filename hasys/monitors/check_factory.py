@@ -121,4 +121,6 @@ def evaluation_policy(spec: mpb.MonitorSpec) -> EvaluationPolicy:
 
 def check_schedule(spec: mpb.MonitorSpec) -> CheckSchedule:
     """Return the interval and timeout of a spec whose defaults have been filled in."""
-    return CheckSchedule(seconds(spec.interval), seconds(spec.timeout), starts_at_once=spec.tracking)
+    return CheckSchedule(
+        seconds(spec.interval), seconds(spec.timeout), starts_at_once=spec.tracking, is_proof=spec.HasField("proof")
+    )

@@ -22,9 +22,14 @@ from hasys.monitors.monitor_state_machine import (
     MonitorState,
     Verdict,
 )
+from hasys.util.waiting import Attempts
 
 log = logging.getLogger(__name__)
 
+STARTUP_POLL_SECONDS = 1.0
+"""The pause between checks while a proof or a drill waits for the first success."""
+PROOF_RETRY_SECONDS = 10.0
+"""The longest interval of a proof whose last check has failed."""
 _ACTION_NAMES = {
     FailureAction.ALERT: msg("check.action_alert", "Alert"),
     FailureAction.RESTART: msg("check.action_restart", "Restart"),
@@ -42,6 +47,8 @@ class CheckSchedule:
     timeout: float
     starts_at_once: bool = False
     """Whether the first check runs before the next multiple of the interval."""
+    is_proof: bool = False
+    """Whether the start delay is the time within which the check must pass once, instead of a time without checks."""
 
 
 @value_class
@@ -81,6 +88,14 @@ async def run_check(check: Check, timeout: float) -> CheckResult:
         )
 
 
+async def wait_for_success(check: Check, timeout: float, seconds: float) -> CheckResult:
+    """Repeat a check until it passes, for at most ``seconds``, and return the last result."""
+    async for _ in Attempts(seconds, STARTUP_POLL_SECONDS):
+        if (result := await run_check(check, timeout)).ok:
+            break
+    return result
+
+
 class MonitorTask:
     """Runs one check periodically and acts on its results."""
 
@@ -98,12 +113,15 @@ class MonitorTask:
         """Wait for the start delay, then run the check at its interval until cancelled."""
         evaluator = CheckResultEvaluator(self._policy, anyio.current_time())
         self._report_verdict(evaluator.verdict)
+        if self._schedule.is_proof:
+            await self._decide_first_verdict(evaluator)
         await anyio.sleep(evaluator.remaining_start_delay(anyio.current_time()))
-        is_due = self._schedule.starts_at_once
+        is_due, is_failing = self._schedule.starts_at_once, evaluator.verdict.state is not MonitorState.OK
         while True:
-            await anyio.sleep(0 if is_due else self._seconds_until_next_check(anyio.current_time()))
+            await anyio.sleep(0 if is_due else self._seconds_until_next_check(anyio.current_time(), is_failing))
             is_due = False
             result = await self._check_once()
+            is_failing = not result.ok
             if result.error and self._callbacks.is_starting():
                 continue
             previous = evaluator.verdict
@@ -113,8 +131,19 @@ class MonitorTask:
             if verdict.restart_delay is not None:
                 await self._restart(evaluator, verdict)
 
-    def _seconds_until_next_check(self, now: float) -> float:
+    async def _decide_first_verdict(self, evaluator: CheckResultEvaluator) -> None:
+        """Decide within the start delay, because a switchover may be waiting to move the group back."""
+        previous = evaluator.verdict
+        result = await wait_for_success(self._check, self._schedule.timeout, self._policy.start_delay)
+        for _ in range(self._policy.failure_threshold if self._policy.start_delay else 1):
+            evaluator.evaluate(result, anyio.current_time())
+        self._record_transition(previous, evaluator.verdict, result)
+        self._report_verdict(evaluator.verdict)
+
+    def _seconds_until_next_check(self, now: float, is_failing: bool) -> float:
         interval = self._schedule.interval
+        if is_failing and self._schedule.is_proof:
+            interval = min(interval, PROOF_RETRY_SECONDS)
         return interval - now % interval
 
     async def _check_once(self) -> CheckResult:

@@ -26,7 +26,23 @@ STABLE_SECONDS = 5.0
 
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
     """Return why the group would not survive the loss of its node, or "" if it would."""
-    return explain_no_takeover(group, view) or _explain_differences(group, view)
+    return explain_no_takeover(group, view) or _explain_differences(group, view) or _explain_failed_proof(group, view)
+
+
+def _explain_failed_proof(group: Group, view: ClusterView) -> str:
+    """Return why the group did not work on its Active or on a node to which it could fail over, or ""."""
+    for node, cause in group.failed_proofs.items():
+        if node == group.assignment.node:
+            return cause
+        if node in view.nodes and not node_selection.explain_manual_only(node, group, view):
+            return msg(
+                "placement.proof_failed",
+                "{cause}; fix that, then run 'hasys drill {group} --on {node}' or switch over",
+                cause=cause,
+                group=group.name,
+                node=node,
+            )
+    return ""
 
 
 def _explain_differences(group: Group, view: ClusterView) -> str:

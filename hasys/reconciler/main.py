@@ -39,7 +39,7 @@ from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
 from hasys.reconciler.cluster.store_client import StoreClient, WatchBatch, merge_initial_listing
 from hasys.reconciler.components import Components
 from hasys.reconciler.drills.coordinator import DrillCoordinator
-from hasys.reconciler.drills.scheduler import DrillScheduler
+from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
@@ -133,6 +133,7 @@ class Agent(Components):
             config.run_dir,
             config.data_dir,
         )
+        self._proofs = ProofDriller(node, cache, self._drills.run, self.store.report)
         reboot_actions = self._run_reboot, partial(self._record_node_event, "NodeNotRebooted")
         self._reboot_handler = RebootHandler(node, config.reboot, cache, self.records, reboot_actions)
         self._supervision = SupervisionTracker(
@@ -208,7 +209,7 @@ class Agent(Components):
 
     async def _run_drill(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:
         await self._kinds.prepare_request()
-        return await self._drills.run(groups, timeout, from_backup)
+        return await self._proofs.run_requested(groups, timeout, from_backup)
 
     async def _get_step_handler(self, step: NodeStep[..., Any]) -> Callable[..., Any]:
         await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
@@ -242,7 +243,8 @@ class Agent(Components):
         self.start(
             self._reboot_handler,
             FactReporter(node, cache, collector, store.exchange_facts, f"{self.cgroup.path.name}/{GROUPS_DIR}"),
-            DrillScheduler(node, cache, self._drills.run, store.report, self.reporter.record_event),
+            self._proofs,
+            DrillScheduler(node, cache, self._proofs.run_requested, store.report, self.reporter.record_event),
             QuarantineReporter(node, self.quarantine, cache, store.report),
         )
         disk_space = DiskSpaceWatcher(self.config.data_dir, self.config.run_dir, self._record_node_event)
@@ -328,6 +330,7 @@ class Agent(Components):
     async def _reconcile_group(self, name: str) -> float | None:
         if self.guard.is_frozen(name):
             return None  # Drivers and monitors would take its programs for dead.
+        self._drills.abort_if_deleted(name)
         group = self.groups.get(name)
         if group is None:
             group = self.groups[name] = GroupReconciler(name, self.context)

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Resource, unwrap, unwrap_resource
+from hasys.api.schema.proofs import forget_node
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
@@ -127,6 +128,8 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
             obj.node.metadata.generation += 1
             for field in ("shutdown_boot_id", "cut", "networks", "certificate_ends", "reboot", "version"):
                 obj.node.status.ClearField(field)
+        elif obj.monitor.status.HasField("proof"):
+            forget_node(obj.monitor.status.proof, peer.name)
         elif (resource := unwrap_resource(obj)) is not None:
             resource.status.copies.pop(peer.name, None)
         if obj.SerializeToString(deterministic=True) != before:

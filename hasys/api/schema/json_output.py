@@ -41,6 +41,17 @@ def drill_json(report: pb.DrillReport) -> dict[str, Any]:
     }  # fmt: skip
 
 
+def proofs_json(proof: api.ProofView) -> list[dict[str, Any]]:
+    """Return the JSON representation of a group's proofs."""
+    return [
+        {
+            "node": result.node, "time": format_time(result.time), "method": result.method, "outcome": result.outcome,
+            "trouble": result.trouble, "url": result.url, "reaches": list(result.reaches),
+        }
+        for result in proof.results
+    ]  # fmt: skip
+
+
 def status_json(status: api.StatusResponse) -> dict[str, Any]:
     """Return the status in the JSON form that scripts rely on (see docs/reference/json.md).
 
@@ -171,6 +182,7 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         **({"onlyDifferences": True} if group.only_differences else {}),
         **({"notableDifferences": group.notable_differences} if group.notable_differences else {}),
         **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
+        **({"proofs": proofs_json(group.proof)} if group.HasField("proof") else {}),
         **({"drillOverdue": True} if group.drill_overdue else {}),
         "resources": [_resource_json(resource) for resource in group.resources],
         "monitors": _monitors_json(group.monitors),

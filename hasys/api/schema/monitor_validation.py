@@ -40,6 +40,8 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
     """Yield the cross-field problems of a spec whose individual fields are valid."""
     yield from _check_action(spec)
     kind = monitor_type(spec)
+    if spec.HasField("proof"):
+        yield from _check_proof(spec, kind)
     if spec.at_virtual_ip:
         yield from _check_at_virtual_ip(spec, kind)
     path = f"spec.{kind}"
@@ -178,6 +180,22 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
         yield (
             "spec.action",
             msg("validation.stop_on_standby", "the group does not run on a Standby, so there is nothing to stop"),
+        )
+
+
+def _check_proof(spec: mpb.MonitorSpec, kind: str) -> Iterator[Problem]:
+    if kind not in ("tcp", "http", "script", "process", "service"):
+        yield (
+            "spec.proof",
+            msg("validation.proof_type", "applies only to tcp, http, script, process and service monitors"),
+        )
+    if (spec.action, spec.on) != (mpb.MonitorSpec.Alert, mpb.MonitorSpec.Active):
+        yield (
+            "spec.proof",
+            msg(
+                "validation.proof_action",
+                "requires action: Alert and on: Active; use a second monitor for other settings",
+            ),
         )
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -16,8 +17,10 @@ from hasys.api.schema.node_steps.replies import (
     Answer,
     too_large_message,
 )
+from hasys.api.schema.proofs import proof_monitors
 from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large, replace_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
+from hasys.api.server import proof_updates
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
 from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import msg
@@ -77,6 +80,7 @@ def plan_report_mutations(
         )
     refused: list[str] = []
     mutations: list[store_pb2.Mutation] = []
+    failed: list[tuple[Ref, pb.ResourceStatus]] = []
     for item in request.statuses:
         ref = Ref.of_key(item.key)
         old = machine.get(ref)
@@ -87,6 +91,8 @@ def plan_report_mutations(
             new = _with_status_if_changed(old, item.status)
             if new is not None:
                 mutations.append(store_pb2.Mutation(put_status=new, expect_version=_expected_version(old)))
+                if item.status.state == "Failed" and _is_current(ref.group, request.node, item.status.epoch, machine):
+                    failed.append((ref, item.status))
     for monitor_report in request.monitors:
         ref = Ref.of_key(monitor_report.key)
         old = machine.get(ref)
@@ -95,6 +101,9 @@ def plan_report_mutations(
             refused.append(f"{ref}: {reason}")
         elif old is not None:
             mutations += _monitor_result_mutations(old, request.node, monitor_report.result, machine)
+    for ref, status in failed:
+        update = partial(proof_updates.record_failed_resource, name=ref.name, status=status)
+        _update_proofs(mutations, ref.group, update, machine)
     for replica_report in request.copies:
         ref = Ref.of_key(replica_report.key)
         old = machine.get(ref)
@@ -110,7 +119,12 @@ def plan_report_mutations(
         else:
             mutations.append(store_pb2.Mutation(put_status=finished))
     for drill in request.drills:
-        mutations += _drill_mutations(request.node, drill, machine)
+        drill.node = request.node
+        if not drill.inconclusive:
+            mutations += _drill_mutations(request.node, drill, machine)
+        for group in () if drill.from_backup else drill.groups:
+            if request.node in _group_node_names(group, machine):
+                _update_proofs(mutations, group, partial(proof_updates.record_drill, report=drill), machine)
     node = machine.get(Ref("Node", "", request.node))
     if request.HasField("certificate_ends") and node is not None:
         new = copy_object(node)
@@ -221,8 +235,33 @@ def _monitor_result_mutations(
     _sanitize_reported_messages(nodes[node], new)
     for name in set(nodes) - _group_node_names(old.monitor.metadata.group, machine):
         del nodes[name]
+    if new.monitor.spec.HasField("proof") and _is_current(old.monitor.metadata.group, node, result.epoch, machine):
+        proof_updates.record_check(new.monitor, node, nodes[node])
     if new != old:  # on a conflict with another node, the report is planned again
         yield store_pb2.Mutation(put_status=new, expect_version=old.monitor.metadata.resource_version)
+
+
+def _is_current(group: str, node: str, epoch: int, machine: ClusterStateMachine) -> bool:
+    """Return whether the group is assigned to the node under this epoch."""
+    stored = machine.group(group)
+    return stored is not None and (stored.status.assignment.node, stored.status.assignment.epoch) == (node, epoch)
+
+
+def _update_proofs(
+    mutations: list[store_pb2.Mutation], group: str, update: Callable[[pb.Monitor], None], machine: ClusterStateMachine
+) -> None:
+    """Apply ``update`` to each monitor that proves the group, extending the report's mutation of it if there is one."""
+    for monitor in proof_monitors(machine.members_of(group).values()):
+        pending = _find_pending_status(mutations, Ref("Monitor", group, monitor.metadata.name))
+        new = pb.Object(monitor=monitor) if pending is None else pending
+        update(new.monitor)
+        _sanitize_reported_messages(new.monitor.status.proof, new)
+        if pending is None and new.monitor != monitor:
+            mutations.append(store_pb2.Mutation(put_status=new, expect_version=monitor.metadata.resource_version))
+
+
+def _find_pending_status(mutations: list[store_pb2.Mutation], ref: Ref) -> pb.Object | None:
+    return next((m.put_status for m in mutations if m.HasField("put_status") and ref_of(m.put_status) == ref), None)
 
 
 def _replica_status_refusal(
@@ -255,7 +294,7 @@ def _add_replica_status(
     If the same report already updates the resource's status, extend that mutation instead of adding one.
     """
     ref = ref_of(old)
-    pending = next((m.put_status for m in mutations if m.HasField("put_status") and ref_of(m.put_status) == ref), None)
+    pending = _find_pending_status(mutations, ref)
     new = copy_object(old) if pending is None else pending
     replicated = _as_replicated(new)
     assert replicated is not None
@@ -313,7 +352,7 @@ def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMach
     """Yield the mutations that record the drill in each of its groups, skipping groups that have been deleted."""
     report = pb.DrillReport()
     report.CopyFrom(drill)
-    report.node = node
+    report.ClearField("from_backup")
     del report.steps[MAX_DRILL_STEPS:]
     for group in dict.fromkeys(drill.groups):
         old = machine.get(Ref("Group", "", group))

@@ -19,6 +19,7 @@ from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import format_overdue_drill
+from hasys.cli.output.proof_report import is_drill_refuted
 from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code
@@ -69,7 +70,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
             yield MonitoringPluginStatus.WARNING, f"{group.name} is in maintenance mode"
         if group.paused:
             yield MonitoringPluginStatus.WARNING, f"{group.name}: automatic failover is paused"
-        if group.drill.trouble:
+        if group.drill.trouble and not is_drill_refuted(group):
             yield (
                 MonitoringPluginStatus.WARNING,
                 f"{group.name} failed its drill on {group.drill.node}: {group.drill.trouble}",

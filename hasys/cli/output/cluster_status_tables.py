@@ -31,6 +31,7 @@ from hasys.cli.output.printing import (
     make_table,
     styled_state,
 )
+from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -356,7 +357,10 @@ def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> s
         for operation in group.planned
     ]
     drill = [
-        format_drill_summary(group.drill, time_formatter) if group.HasField("drill") else "",
+        *format_proof_notes(group, time_formatter),
+        format_drill_summary(group.drill, time_formatter)
+        if group.HasField("drill") and not repeats_proof(group)
+        else "",
         format_overdue_drill(group.name) if group.drill_overdue else "",
     ]
     return "; ".join(

@@ -112,13 +112,25 @@ class DrillCoordinator:
     # ------------------------------------------------------------ public interface
     def abort_for_group_start(self, group: str) -> None:
         """Abort any running drill because ``group`` is starting on this node. This does not block."""
-        if (running := self._running) is not None and not running.abort_reason:
-            running.abort_reason = msg(
+        self._abort(
+            msg(
                 "agent.drill_preempted",
                 "the drill was aborted because {group} is starting on {node}",
                 group=group,
                 node=self._node,
             )
+        )
+
+    def abort_if_deleted(self, name: str) -> None:
+        """Abort a drill of a group that is being deleted, because its clones lie among the replica's metadata."""
+        if self._running is not None and name in self._running.groups and self._cache.synced:
+            group = self._cache.groups.get(name)
+            if group is None or group.metadata.HasField("deleting"):
+                self._abort(msg("agent.drill_group_missing", "group {name} does not exist", name=name))
+
+    def _abort(self, reason: str) -> None:
+        if (running := self._running) is not None and not running.abort_reason:
+            running.abort_reason = reason
             self._cgroup.kill()
             running.scope.cancel()
 

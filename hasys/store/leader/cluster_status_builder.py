@@ -9,7 +9,7 @@ from dataclasses import replace
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import differences, protobuf_time_conversion
+from hasys.api.schema import differences, proofs, protobuf_time_conversion
 from hasys.api.schema.adoption_view import summarize_adoption
 from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
@@ -344,6 +344,8 @@ class StatusBuilder:
                     _add_promotable_instances(result.resources[-1], group.metadata.name, view)
             elif obj.HasField("monitor"):
                 result.monitors.extend(_monitor_statuses(obj.monitor, status.assignment))
+        if monitors := proofs.proof_monitors(self._machine.members_of(group.metadata.name).values()):
+            result.proof.CopyFrom(api.ProofView(results=proofs.list_results(group, monitors)))
         info = view.groups.get(group.metadata.name) if view is not None else None
         reported: list[api.ResourceView | api.MonitorView] = [*result.resources, *result.monitors]
         for report in reported:
@@ -389,7 +391,7 @@ class StatusBuilder:
         )
         set_prose(result, reason=reason, hindered=hindered, alone=alone, differences=info.differences)
         result.redundant = not alone
-        result.only_differences = bool(alone and info.differences) and not (
+        result.only_differences = bool(alone and (info.differences or info.failed_proofs)) and not (
             inputs.store_full or explain_no_takeover(info, view) or explain_standby_not_ready(info, view)
         )
         result.notable_differences = sum(

@@ -1,0 +1,72 @@
+"""Derive the results of proofs from the reports of agents. Each function changes the status of the given monitor."""
+
+from __future__ import annotations
+
+from hasys.api.schema.proofs import ProofMethod, ProofOutcome
+from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.protobuf_time_conversion import event_time
+from hasys.model.coded_messages import concat, msg
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+
+def record_check(monitor: pb.Monitor, node: str, result: mpb.MonitorResult) -> None:
+    """Record a result of the monitor on the Active. The first one after a move is a proof."""
+    status = monitor.status.proof
+    if not status.serving_node:
+        status.first_node = status.serving_node = node
+    if result.state not in ("Ok", "Failed") or result.observed_generation != monitor.metadata.generation:
+        return
+    has_moved = node != status.serving_node
+    if result.state == "Ok":
+        if has_moved or (node in status.results and status.results[node].outcome != ProofOutcome.PASSED):
+            _record(monitor, node, ProofMethod.MOVE, ProofOutcome.PASSED)
+    elif has_moved:
+        _record_failed_check(monitor, node, ProofMethod.MOVE, get_prose(result, "message"))
+    status.serving_node, status.passing = node, result.state == "Ok"
+
+
+def record_failed_resource(monitor: pb.Monitor, name: str, status: pb.ResourceStatus) -> None:
+    """Record that a resource has failed on a new Active, where the monitor may therefore never run."""
+    if monitor.status.proof.serving_node not in ("", status.node):
+        _record_failed_check(monitor, status.node, ProofMethod.MOVE, concat(name, ": ", get_prose(status, "message")))
+
+
+def record_drill(monitor: pb.Monitor, report: pb.DrillReport) -> None:
+    """Record a drill that included the monitor's group."""
+    node, trouble = report.node, get_prose(report, "trouble")
+    steps = [step for step in report.steps if step.group == monitor.metadata.group]
+    failed = [step for step in steps if step.outcome == "Failed"]
+    if failed:
+        cause = concat(failed[0].name, ": ", get_prose(failed[0], "message"))
+        if failed[0].kind == "Monitor":
+            _record_failed_check(monitor, node, ProofMethod.DRILL, cause)
+        else:
+            _record(monitor, node, ProofMethod.DRILL, ProofOutcome.FAILED, cause)
+    elif trouble:  # The drill was interrupted, or another group failed in it.
+        _record(monitor, node, ProofMethod.DRILL, ProofOutcome.INCONCLUSIVE, trouble)
+    elif any((step.kind, step.name) == ("Monitor", monitor.metadata.name) for step in steps):
+        _record(monitor, node, ProofMethod.DRILL, ProofOutcome.PASSED)
+
+
+def _record_failed_check(monitor: pb.Monitor, node: str, method: ProofMethod, cause: str) -> None:
+    status = monitor.status.proof
+    if status.passing:
+        _record(monitor, node, method, ProofOutcome.FAILED, cause)
+    else:
+        cause = msg("proof.fails_everywhere", "{cause}; the check did not pass on the Active either", cause=cause)
+        _record(monitor, node, method, ProofOutcome.INCONCLUSIVE, cause)
+
+
+def _record(monitor: pb.Monitor, node: str, method: ProofMethod, outcome: ProofOutcome, trouble: str = "") -> None:
+    result, generation = monitor.status.proof.results[node], monitor.metadata.generation
+    is_proven = result.outcome == ProofOutcome.PASSED and result.generation == generation
+    if outcome is ProofOutcome.INCONCLUSIVE and (is_proven or result.outcome == ProofOutcome.FAILED):
+        return
+    result.CopyFrom(
+        mpb.Proof(
+            node=node, time=event_time(), method=method.value, outcome=outcome.value, url=monitor.spec.http.url,
+            reaches=monitor.spec.proof.reaches, generation=generation,
+        )
+    )  # fmt: skip
+    set_prose(result, trouble=trouble)

@@ -1,0 +1,50 @@
+"""Describe when, where and how a group was proven."""
+
+from __future__ import annotations
+
+from hasys.api.schema.proofs import ProofMethod, ProofOutcome
+from hasys.api.schema.prose_fields import get_prose
+from hasys.cli.output.printing import TimeFormatter
+from hasys.model.coded_messages import msg
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
+
+
+def format_proof_notes(group: api.GroupView, time_formatter: TimeFormatter) -> list[str]:
+    """Return the latest pass, and every other result that is not already the reason for missing redundancy."""
+    if not group.HasField("proof"):
+        return []
+    passed = [result for result in group.proof.results if result.outcome == ProofOutcome.PASSED]
+    others = [result for result in group.proof.results if result.trouble and result.trouble not in group.alone]
+    notes = [_format_result(result, time_formatter(result.time)) for result in (*others, *passed[:1])]
+    is_decided = any(result.outcome != ProofOutcome.INCONCLUSIVE for result in group.proof.results)
+    return notes if is_decided else [msg("proof.never", "never proven"), *notes]
+
+
+def repeats_proof(group: api.GroupView) -> bool:
+    """Return whether the last drill says nothing new, because it is a proof or a later proof has replaced it."""
+    drill = group.drill
+    return any(
+        result.node == drill.node and result.time.seconds >= drill.began.seconds for result in group.proof.results
+    )
+
+
+def is_drill_refuted(group: api.GroupView) -> bool:
+    """Return whether the group has really worked on the node of its last drill since that drill."""
+    return repeats_proof(group) and any(
+        (result.node, result.outcome) == (group.drill.node, ProofOutcome.PASSED) for result in group.proof.results
+    )
+
+
+def _format_result(result: mpb.Proof, time: str) -> str:
+    node, cause = result.node, get_prose(result, "trouble")
+    if result.outcome == ProofOutcome.FAILED:
+        return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
+    if result.outcome == ProofOutcome.INCONCLUSIVE:
+        return msg("proof.inconclusive_on", "the proof on {node} is inconclusive: {cause}", node=node, cause=cause)
+    check = result.url or msg("proof.no_request", "without a request")
+    if result.method == ProofMethod.DRILL:
+        return msg(
+            "proof.by_drill", "proven on {node} at {time} by a drill ({check})", node=node, time=time, check=check
+        )
+    return msg("proof.by_move", "proven on {node} at {time} by a move ({check})", node=node, time=time, check=check)

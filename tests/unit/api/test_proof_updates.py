@@ -1,0 +1,85 @@
+"""Tests for the results that the leader derives from drills and moves, and for how the status shows them."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.api.schema import proofs
+from hasys.api.server.proof_updates import record_check, record_drill, record_failed_resource
+from hasys.cli.output.proof_report import format_proof_notes
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+GROUP = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}, {"name": "n3"}]})
+DRILLS = {
+    "passes": ("", [("shop", "Monitor", "shop-proof", "Ok")]),
+    "fails": ("502", [("shop", "Monitor", "shop-proof", "Failed")]),
+    "crashes": ("exit", [("shop", "SystemdUnit", "php", "Failed"), ("shop", "Monitor", "shop-proof", "NotReached")]),
+    "aborts": ("disk full", []),
+    "other": ("exit", [("crm", "SystemdUnit", "php", "Failed"), ("shop", "Monitor", "shop-proof", "NotReached")]),
+    "unjudged": ("", [("shop", "SystemdUnit", "php", "Ok")]),
+}
+
+
+def play(history: str) -> pb.Monitor:
+    """Return the monitor after events such as ``n2:fails`` (a drill) and ``n2:Ok`` (a check on the Active)."""
+    monitor = pb.Monitor(metadata={"name": "shop-proof", "group": "shop"}, spec={"proof": {}, "http": {"url": "URL"}})
+    for node, event in (item.split(":") for item in history.split()):
+        if event in DRILLS:
+            trouble, rows = DRILLS[event]
+            steps = [pb.DrillStep(group=g, kind=k, name=n, outcome=o, message=trouble) for g, k, n, o in rows]
+            record_drill(monitor, pb.DrillReport(node=node, trouble=trouble, steps=steps))
+        elif event == "NoStart":
+            record_failed_resource(monitor, "php", pb.ResourceStatus(node=node, message="exit"))
+        elif event == "replaced":
+            proofs.forget_node(monitor.status.proof, node)
+        else:
+            record_check(monitor, node, mpb.MonitorResult(state=event, message="502"))
+    return monitor
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        ("n1:Waiting n1:Ok n1:Failed n1:NoStart n1:Ok", ""),
+        ("n1:Ok n2:passes", "n2:Drill:Passed"),
+        ("n1:Ok n2:unjudged", ""),
+        ("n1:Ok n2:fails n3:passes", "n2:Drill:Failed n3:Drill:Passed"),
+        ("n1:Ok n2:fails n2:aborts", "n2:Drill:Failed"),
+        ("n1:Ok n2:passes n2:aborts", "n2:Drill:Passed"),
+        ("n1:Ok n2:passes n2:replaced", ""),
+        ("n1:Ok n2:other", "n2:Drill:Inconclusive"),
+        ("n1:Failed n2:fails", "n2:Drill:Inconclusive"),
+        ("n1:Failed n2:crashes", "n2:Drill:Failed"),
+        ("n1:Ok n2:fails n2:Waiting n2:Ok", "n2:Move:Passed"),
+        ("n1:Ok n2:Failed n1:Ok", "n1:Move:Passed n2:Move:Failed"),
+        ("n1:Ok n2:NoStart n1:Ok", "n2:Move:Failed"),
+        ("n1:Ok n2:Failed n2:Ok", "n2:Move:Passed"),
+        ("n1:Ok n2:Ok n2:Failed", "n2:Move:Passed"),
+        ("n1:Failed n2:Failed", "n2:Move:Inconclusive"),
+    ],
+)
+def test_results(history: str, expected: str) -> None:
+    monitor = play(history)
+    results = proofs.list_results(GROUP, [monitor])
+    assert sorted(f"{item.node}:{item.method}:{item.outcome}" for item in results) == expected.split()
+    assert list(proofs.explain_failures(GROUP, [pb.Object(monitor=monitor)])) == ["n2"] * ("Failed" in expected)
+
+
+def test_failure_on_a_removed_node_does_not_count() -> None:
+    assert not proofs.explain_failures(GROUP, [pb.Object(monitor=play("n1:Ok n4:fails"))])
+
+
+@pytest.mark.parametrize(
+    ("history", "codes"),
+    [
+        ("n1:Ok", ["proof.never"]),
+        ("n1:Ok n2:aborts", ["proof.never", "proof.inconclusive_on"]),
+        ("n1:Ok n2:passes", ["proof.by_drill"]),
+        ("n1:Ok n2:Failed n1:Ok", ["proof.failed_on", "proof.by_move"]),
+    ],
+)
+def test_status_notes(history: str, codes: list[str]) -> None:
+    view = api.GroupView(proof=api.ProofView(results=proofs.list_results(GROUP, [play(history)])))
+    assert [note.code for note in format_proof_notes(view, str)] == codes
