@@ -8,6 +8,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from hasys.model.coded_messages import msg
@@ -20,6 +21,14 @@ from hasys.v1 import monitors_pb2 as mpb
 
 MAX_BODY_BYTES = 1024 * 1024
 """How much of a response body is read and searched."""
+
+
+class Response(NamedTuple):
+    """An HTTP response, with the beginning of its body."""
+
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
 
 
 class HttpCheck(Check):
@@ -81,6 +90,7 @@ class AbortableConnection:
         self._addresses = addresses
         self._timeout = timeout
         self._socket: socket.socket | None = None
+        self.is_aborted = False
 
     def open(self, port: int, wrap: Callable[[socket.socket], socket.socket]) -> socket.socket:
         """Connect to the first address that accepts, and pass the socket through ``wrap``. Raises ``OSError``."""
@@ -99,6 +109,7 @@ class AbortableConnection:
 
     def abort(self) -> None:
         """Shut down the socket, so that a thread blocked on it sees end of file."""
+        self.is_aborted = True
         if self._socket is not None:
             with contextlib.suppress(OSError):
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # bypasses the TLS layer, if any
@@ -113,6 +124,12 @@ def url_host(url: str) -> str:
 
 def fetch(url: str, transport: AbortableConnection, *, insecure: bool = False) -> tuple[int, bytes]:
     """Return the status code and body of a GET request. Raises ``OSError`` or ``http.client.HTTPException``."""
+    response = send_request(url, transport, insecure=insecure)
+    return response.status, response.body
+
+
+def send_request(url: str, transport: AbortableConnection, *, insecure: bool = False) -> Response:
+    """Like :func:`fetch`, but return the headers too."""
     parts, host = urlsplit(url), url_host(url)
     connection: http.client.HTTPConnection
     if parts.scheme == "https":
@@ -128,7 +145,7 @@ def fetch(url: str, transport: AbortableConnection, *, insecure: bool = False) -
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         connection.request("GET", path, headers={"User-Agent": "hasys-monitor", "Connection": "close"})
         response = connection.getresponse()
-        return response.status, response.read(MAX_BODY_BYTES)
+        return Response(response.status, response.headers, response.read(MAX_BODY_BYTES))
     finally:
         connection.close()
 

@@ -20,6 +20,7 @@ from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.apparmor import check_apparmor
+from hasys.node.doctor.application_settings import check_application_settings
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.audit_log import check_audit_log
@@ -206,6 +207,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_bgp(config)
         yield from check_fence_devices(config)
         yield from check_ocf_resources(config)
+        yield from check_application_settings(config)
         yield from check_keepalived_adoptions(config)
         yield from check_saved_virtual_ips(config)
         yield from check_batch_space(config)
