@@ -92,6 +92,7 @@ nav:
           - guides/uninstall.md
       - Protect services and data:
           - guides/protect-a-service.md
+          - guides/scheduled-jobs.md
           - guides/postgresql.md
           - guides/postgresql-configuration.md
           - guides/postgresql-replication.md

@@ -35,3 +35,11 @@ spec:                                          # An OCF resource agent starts, m
   agent: ocf:heartbeat:redis
   parameters: {config: /etc/redis/redis.conf}
   after: [steps-ip]
+---
+apiVersion: hasys/v1
+kind: ScheduledJobs
+metadata: {name: jobs, group: steps}
+spec:                                          # cron and systemd run these jobs on the Active only.
+  timers: [site-backup.timer]
+  files: [/etc/cron.d/site]
+  after: [web-server]

@@ -824,6 +824,12 @@ _REASONS = (
         advice="Correct the content and apply it again.",
     ),
     EventReason(
+        "JobInterrupted", W, "{resource} on {node} ended a scheduled job that was running: {cause}",
+        meaning="The group stopped or moved during the run. The event names the job's programs. No node repeats the "
+        "run.",
+        advice="Check the job's output, which may be incomplete, and run the job again on the Active if necessary.",
+    ),
+    EventReason(
         "ServerLeftOut", W, "{resource} on {node} stopped sending new clients to a server: {cause}",
         meaning="The server failed its health check. The other servers get its clients.",
         advice="Repair the server. It gets clients again automatically.",

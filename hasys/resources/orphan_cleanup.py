@@ -16,6 +16,7 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import GROUPS_DIR, HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import MountTarget, TemporaryError
+from hasys.resources.job_cleanup import close_gate
 from hasys.resources.load_balancer import driver as load_balancer
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.resources.ocf.stop_requests import request_stops
@@ -72,6 +73,8 @@ class OrphanCleaner:
         released.
         """
         removed = await self._remove_addresses(group, addresses)
+        if self._systemctl is not None:
+            await close_gate(self._systemctl, group)
         cgroup = Cgroup(self._groups_dir / group)
         if cgroup.path.exists():
             await cgroup.destroy(allow_hung_after=HUNG_AFTER_SECONDS)

@@ -35,6 +35,7 @@ _IMPLEMENTATION_PATHS = {
     "pooler": "hasys.resources.pooler.kind_registration:POOLER",
     "postgresql": "hasys.resources.postgresql.kind_registration:POSTGRESQL",
     "replicated_directory": "hasys.resources.replicated_directory.kind_registration:REPLICATED_DIRECTORY",
+    "scheduled_jobs": "hasys.resources.scheduled_jobs.kind_registration:SCHEDULED_JOBS",
     "share": "hasys.resources.share:SHARE",
     "systemd_unit": "hasys.resources.systemd_unit.kind_registration:SYSTEMD_UNIT",
     "virtual_ip": "hasys.resources.virtual_ip.kind_registration:VIRTUAL_IP",

@@ -166,6 +166,7 @@ class Object(_message.Message):
     POOLER_FIELD_NUMBER: _builtins.int
     NETBIOS_NAME_FIELD_NUMBER: _builtins.int
     OCF_RESOURCE_FIELD_NUMBER: _builtins.int
+    SCHEDULED_JOBS_FIELD_NUMBER: _builtins.int
     MONITOR_FIELD_NUMBER: _builtins.int
     FENCING_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
@@ -215,6 +216,8 @@ class Object(_message.Message):
     @_builtins.property
     def ocf_resource(self) -> Global___OcfResource: ...
     @_builtins.property
+    def scheduled_jobs(self) -> Global___ScheduledJobs: ...
+    @_builtins.property
     def monitor(self) -> Global___Monitor: ...
     @_builtins.property
     def fencing(self) -> Global___Fencing: ...
@@ -247,16 +250,17 @@ class Object(_message.Message):
         pooler: Global___Pooler | None = ...,
         netbios_name: Global___NetbiosName | None = ...,
         ocf_resource: Global___OcfResource | None = ...,
+        scheduled_jobs: Global___ScheduledJobs | None = ...,
         monitor: Global___Monitor | None = ...,
         fencing: Global___Fencing | None = ...,
         access: Global___Access | None = ...,
         manager: Global___Manager | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "ocf_resource", b"ocf_resource", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "ocf_resource", b"ocf_resource", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "scheduled_jobs", b"scheduled_jobs", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "ocf_resource", b"ocf_resource", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "ocf_resource", b"ocf_resource", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "scheduled_jobs", b"scheduled_jobs", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "netbios_name", "ocf_resource", "monitor", "fencing", "access", "manager"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "netbios_name", "ocf_resource", "scheduled_jobs", "monitor", "fencing", "access", "manager"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 
@@ -5265,6 +5269,87 @@ class CommandSpec(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CommandSpec: _TypeAlias = CommandSpec  # noqa: Y015
+
+@_typing.final
+class ScheduledJobs(_message.Message):
+    """A ScheduledJobs resource names the cron jobs, timers and logrotate rules that run only on the Active node. Their
+    definitions stay in the files of each node.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    METADATA_FIELD_NUMBER: _builtins.int
+    SPEC_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def metadata(self) -> Global___Metadata: ...
+    @_builtins.property
+    def spec(self) -> Global___ScheduledJobsSpec: ...
+    @_builtins.property
+    def status(self) -> Global___ResourceStatus: ...
+    def __init__(
+        self,
+        *,
+        metadata: Global___Metadata | None = ...,
+        spec: Global___ScheduledJobsSpec | None = ...,
+        status: Global___ResourceStatus | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduledJobs: _TypeAlias = ScheduledJobs  # noqa: Y015
+
+@_typing.final
+class ScheduledJobsSpec(_message.Message):
+    """Names the scheduled jobs of a group."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIMERS_FIELD_NUMBER: _builtins.int
+    FILES_FIELD_NUMBER: _builtins.int
+    CRONTABS_FIELD_NUMBER: _builtins.int
+    IGNORED_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    on_start_failure: Global___OnFailure.ValueType
+    @_builtins.property
+    def timers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The systemd timers, such as backup.timer."""
+
+    @_builtins.property
+    def files(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The files in /etc/cron.d, /etc/logrotate.d, /etc/cron.daily and its like that belong to the group as a whole."""
+
+    @_builtins.property
+    def crontabs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The crontabs in which only the lines with the group's prefix belong to the group."""
+
+    @_builtins.property
+    def ignored(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The jobs outside the group that the comparison of nodes does not report."""
+
+    @_builtins.property
+    def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        timers: _abc.Iterable[_builtins.str] | None = ...,
+        files: _abc.Iterable[_builtins.str] | None = ...,
+        crontabs: _abc.Iterable[_builtins.str] | None = ...,
+        ignored: _abc.Iterable[_builtins.str] | None = ...,
+        after: _abc.Iterable[_builtins.str] | None = ...,
+        on_start_failure: Global___OnFailure.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "crontabs", b"crontabs", "files", b"files", "ignored", b"ignored", "on_start_failure", b"on_start_failure", "timers", b"timers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduledJobsSpec: _TypeAlias = ScheduledJobsSpec  # noqa: Y015
 
 @_typing.final
 class SystemdUnit(_message.Message):

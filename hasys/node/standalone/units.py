@@ -9,8 +9,10 @@ from dataclasses import dataclass, field
 from graphlib import TopologicalSorter
 
 from hasys.api.schema.kinds import ref_of, unwrap_resource
+from hasys.api.schema.kinds.scheduled_jobs import list_timers
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
+from hasys.model import scheduled_jobs
 from hasys.model.coded_messages import msg
 from hasys.ocf.agents import agent_path
 from hasys.ocf.environment import action_environment
@@ -200,7 +202,29 @@ def _render(obj: pb.Object, node: str, variables: dict[str, str]) -> Sequence[st
             return *_ONESHOT, f"ExecStart={shell(opening)}", f"ExecStop=-{shell(closing)}", "[Unit]", f"After={server}"
         case "ocf_resource":
             return _render_ocf(obj.ocf_resource, variables)
+        case "scheduled_jobs":
+            return _render_jobs(obj.scheduled_jobs)
     return ()
+
+
+def _render_jobs(jobs: pb.ScheduledJobs) -> Sequence[str]:
+    """Open the gate without its process. The stamps are reset as on a node that takes the group over."""
+    link, timers = scheduled_jobs.open_link(jobs.metadata.group), list_timers(jobs)
+    slice_name = scheduled_jobs.slice_name(jobs.metadata.group)
+    start = (
+        f'stamp="{scheduled_jobs.STAMP_PREFIX}$0"; rm -f "$stamp"; '
+        f'grep -qs ^Persistent "{systemd.UNIT_DIR}/$0.d/{scheduled_jobs.DROP_IN_NAME}" && touch "$stamp"; '
+        'systemctl start --no-block "$0"'
+    )
+    return (
+        *_ONESHOT,
+        f"ExecStart={command_line('rm', '-f', link)}",
+        f"ExecStart={command_line('mkdir', '-p', link.rpartition('/')[0])}",
+        f"ExecStart={command_line('ln', '-s', '/', link)}",
+        *(f"ExecStart=-{command_line('sh', '-c', start, timer)}" for timer in timers),
+        f"ExecStop={command_line('rm', '-f', link)}",
+        f"ExecStop=-{command_line(*systemd.command_line('stop', '--no-block', slice_name))}",
+    )
 
 
 def _render_address(spec: pb.VirtualIPSpec, node: str) -> Sequence[str]:

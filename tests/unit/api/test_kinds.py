@@ -143,6 +143,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/site_checklist.py", "node/doctor/",
     ),
     "NetbiosName": ("node/doctor/",),
+    "ScheduledJobs": ("workflows/protection/",),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
         "reconciler/replicas/postgresql/manager.py",

@@ -36,6 +36,7 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "PostgreSQL": ({CgroupTarget}, ""),
     "Pooler": ({CgroupTarget}, ""),
     "SystemdUnit": ({CgroupTarget}, ""),
+    "ScheduledJobs": ({CgroupTarget}, ""),
     "SharedDisk": ({MountTarget}, ""),
     "ReplicatedVolume": ({MountTarget}, ""),
     "Command": ({CgroupTarget}, "A fence skips `undo`, so the changes of the command remain on that node"),

@@ -80,7 +80,16 @@ def test_each_new_feature_has_its_own_level() -> None:
         for name, number in vars(cluster_level).items()
         if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL")
     ]
-    sharing_kinds = {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName", "Pooler", "OcfResource"}
+    sharing_kinds = {
+        "Manager",
+        "ConfigFile",
+        "Share",
+        "LoadBalancer",
+        "DnsName",
+        "Pooler",
+        "OcfResource",
+        "ScheduledJobs",
+    }
     needed = [
         *(KINDS[kind].level for kind in {*KINDS} - sharing_kinds),
         *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart", *MAINTENANCE}),

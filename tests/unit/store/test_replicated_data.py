@@ -44,7 +44,7 @@ from tests.support.store.two_sites import GROUP, NOW, SITES, TwoSites
 
 WITHOUT_REPLICAS = {
     "Application", "Command", "ConfigFile", "Database", "Delay", "DnsName", "LoadBalancer", "NetbiosName", "Pooler",
-    "Share", "SharedDisk", "SystemdUnit", "VirtualIP",
+    "ScheduledJobs", "Share", "SharedDisk", "SystemdUnit", "VirtualIP",
 }  # fmt: skip
 
 

@@ -94,6 +94,7 @@ const MENU_ORDER = [
   'LoadBalancer',
   'DnsName',
   'NetbiosName',
+  'ScheduledJobs',
   'ConfigFile',
   'Command',
   'Delay',

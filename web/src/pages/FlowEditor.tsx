@@ -51,6 +51,7 @@ const DEFAULT_NAMES: Record<string, string> = {
   LoadBalancer: 'balancer',
   DnsName: 'name',
   NetbiosName: 'netbios',
+  ScheduledJobs: 'jobs',
   PostgreSQL: 'postgresql',
   Pooler: 'pooler',
   Database: 'database',

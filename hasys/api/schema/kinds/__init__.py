@@ -54,6 +54,7 @@ _RESOURCE_MODULES = (
     "pooler",
     "netbios_name",
     "ocf_resource",
+    "scheduled_jobs",
 )
 """The modules of this package that describe a kind of resource. Each one defines ``KIND``."""
 

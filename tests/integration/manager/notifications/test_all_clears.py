@@ -20,7 +20,8 @@ OCCURRENCES = {
     "NodeFenced", "NodeFencedItself", "NodeNotRebooted", "NodeRebooting", "NodeWentDown", "OathAdopted", "OathEnded",
     "SplitBrain", "StopOverdue",
     # One attempt has failed.
-    "AdoptionAbandoned", "AgentCommandRefused", "ConfigFileRefused", "MajorUpgradeFailed", "MigrationFailed",
+    "AdoptionAbandoned", "AgentCommandRefused", "ConfigFileRefused",
+    "JobInterrupted", "MajorUpgradeFailed", "MigrationFailed",
     "MoveTurnedBack", "OperationFailed", "PoolerPauseTimedOut", "RestoreAbandoned", "RoleCommandFailed", "StopFailed",
     "UndoFailed",
     # hasys has already acted.

@@ -36,6 +36,7 @@ const ICONS: Record<string, typeof IconAddressBook> = {
   OcfResource: IconPuzzle,
   Command: IconTerminal2,
   Delay: IconClock,
+  ScheduledJobs: IconClock,
 }
 const CONDITIONS: Record<string, Condition> = {
   Running: 'well',

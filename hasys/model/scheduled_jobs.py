@@ -1,0 +1,135 @@
+"""The names and locations of scheduled jobs (docs/development/decisions/0081).
+
+The paths appear in users' crontabs and in drop-ins, so they are a stored format.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+CONFIG_DIR = "/etc/hasys-jobs"
+"""Unlike the directories of a node, these two are open to every user, because any user may have a job."""
+RUN_DIR = "/run/hasys-jobs"
+SOCKET_NAME = "hasys-gate.socket"
+DROP_IN_NAME = "zzz-hasys-jobs.conf"
+GROUP_VARIABLE = "HASYS_JOB_GROUP"
+SYSTEM_CRONTAB, CRON_DIR, LOGROTATE_DIR = "/etc/crontab", "/etc/cron.d", "/etc/logrotate.d"
+SPOOL_DIRS = ("/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron")
+"""The directories of users' crontabs on Debian, SUSE and Red Hat."""
+PERIODIC_DIRS = {
+    "/etc/cron.hourly": "17 * * * *",
+    "/etc/cron.daily": "25 6 * * *",
+    "/etc/cron.weekly": "47 6 * * 7",
+    "/etc/cron.monthly": "52 6 1 * *",
+}
+"""The directories of periodic scripts, each with the schedule that applies unless a crontab names one."""
+MOVED_DIRS = (*PERIODIC_DIRS, LOGROTATE_DIR)
+"""The directories whose files move to a directory of their group."""
+STAMP_PREFIX = "/var/lib/systemd/timers/stamp-"
+GENERATED_PREFIX = "hasys-jobs-"
+JOB_KEY, UNPROTECTED_KEY = "job:", "unprotected-job:"
+"""The prefixes of the keys under which the nodes compare the jobs inside and outside a group."""
+
+_TIMER = re.compile(r"\w[\w:.@\\-]*\.timer", re.ASCII)
+_FILE_NAME = re.compile(r"\w[\w.@+-]*")
+_LINE_ID = re.compile(r":[0-9a-f]{6}\Z")
+
+
+@dataclass(frozen=True, slots=True)
+class JobScope:
+    """The parts of an application by which its jobs are recognized."""
+
+    units: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    directories: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
+    words: tuple[str, ...] = ()
+    """Further names, such as those of containers."""
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A job as it is shown to the administrator."""
+
+    name: str
+    schedule: str = ""
+    user: str = ""
+    summary: str = ""
+    reason: str = ""
+    """Why the job belongs to the application, or why it is left although it does."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobPlan:
+    """The jobs that a group gets, and the administrator's jobs that stay with the machine."""
+
+    taken: tuple[Job, ...] = ()
+    left: tuple[Job, ...] = ()
+    ignored: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
+    """The packaged programs that the jobs run, including those that only replicated scripts name."""
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(job.name for job in self.taken))
+
+
+def is_timer(name: str) -> bool:
+    return _TIMER.fullmatch(name) is not None
+
+
+def is_file_in(path: str, *directories: str) -> bool:
+    directory, _, name = path.rpartition("/")
+    return directory in directories and path not in SPOOL_DIRS and _FILE_NAME.fullmatch(name) is not None
+
+
+def is_crontab(path: str) -> bool:
+    return path == SYSTEM_CRONTAB or is_file_in(path, CRON_DIR, *SPOOL_DIRS)
+
+
+def is_job_file(path: str) -> bool:
+    """Return whether a file can belong to a group as a whole."""
+    return is_file_in(path, CRON_DIR, *MOVED_DIRS)
+
+
+def source_of(name: str) -> str:
+    """Return the timer or the file that defines a job. The name of a line is ``CRONTAB:ID``."""
+    return _LINE_ID.sub("", name)
+
+
+def is_job_name(name: str) -> bool:
+    return is_timer(name) or is_job_file(name) or is_crontab(source_of(name))
+
+
+def crontab_user(path: str) -> str:
+    """Return the user of a personal crontab, or "" if each line names its user."""
+    return path.rpartition("/")[2] if is_file_in(path, *SPOOL_DIRS) else ""
+
+
+def gate_program(group: str) -> str:
+    return f"{CONFIG_DIR}/{group}/gate"
+
+
+def open_link(group: str) -> str:
+    """Return the link whose target exists while the group's jobs may run on this machine."""
+    return f"{RUN_DIR}/{group}/open"
+
+
+def moved_path(group: str, path: str) -> str:
+    return f"{CONFIG_DIR}/{group}{path.removeprefix('/etc')}"
+
+
+def periodic_crontab(group: str) -> str:
+    """Return the crontab that runs the group's periodic scripts."""
+    return f"{CRON_DIR}/{GENERATED_PREFIX}{group}"
+
+
+def rotation_timer(group: str) -> str:
+    return f"{GENERATED_PREFIX}{group}-logrotate.timer"
+
+
+def slice_name(group: str) -> str:
+    """Return the slice of the timers' services. A dash would nest it in the slice of another group."""
+    return f"system-hasys_jobs_{group.replace('-', '_')}.slice"

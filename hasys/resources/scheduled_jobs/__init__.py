@@ -1,0 +1,1 @@
+"""The ScheduledJobs resource: cron jobs and timers that run only where their group runs."""

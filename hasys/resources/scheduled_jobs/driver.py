@@ -1,0 +1,161 @@
+"""Driver for ScheduledJobs resources. It runs at once and never fails, so that jobs neither delay nor cause a move."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+
+from hasys.api.schema.kinds.scheduled_jobs import list_sources, list_timers
+from hasys.linux import procfs
+from hasys.model import scheduled_jobs as names
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import HasysError
+from hasys.resources.application.foreground import ForegroundService
+from hasys.resources.application.graceful_stop import signal_and_wait_for_exit
+from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
+from hasys.resources.job_cleanup import close_gate
+from hasys.resources.scheduled_jobs import timers
+from hasys.resources.scheduled_jobs.job_files import JobFiles, make_public_directory
+from hasys.resources.systemd_unit.systemctl import Systemctl
+from hasys.util.files import replace_symlink
+from hasys.util.waiting import Attempts
+from hasys.v1 import objects_pb2 as pb
+
+OPEN_DELAY_SECONDS = 5.0
+"""A node whose clock is behind by less than this cannot repeat a run that the previous Active has just started."""
+GATE_START_SECONDS = 60.0
+CHECK_SECONDS = 30.0
+GRACE_SECONDS = 1.0
+"""The time in which a run can remove its lock files in a graceful stop."""
+MAX_NAMED_PROGRAMS = 8
+GATE_MODULE = "hasys.resources.scheduled_jobs.gate"
+
+
+class ScheduledJobsDriver(Driver):
+    """The driver of a ScheduledJobs resource. The only external cgroup of ``paths`` is the slice of the timers."""
+
+    def __init__(
+        self,
+        context: DriverContext,
+        resource: pb.ScheduledJobs,
+        paths: ServicePaths,
+        systemctl: Systemctl,
+        files: JobFiles,
+    ) -> None:
+        super().__init__(context)
+        self._resource, self._paths, self._systemctl, self._files = resource, paths, systemctl, files
+        self._group, self._timers = context.instance.group, list_timers(resource)
+        self._reported_epoch = resource.status.epoch if resource.status.node == context.instance.node else 0
+        self._link = Path(names.open_link(self._group))
+        command = [
+            sys.executable,
+            "-P",
+            "-m",
+            GATE_MODULE,
+            self._group,
+            str(paths.cgroup.path),
+            *paths.cgroup.external_paths,
+        ]
+        environment = {name: os.environ[name] for name in ("PYTHONPATH",) if name in os.environ}
+        run = pb.Run(command=command, user="root", working_directory=str(self._link.parent), env=environment)
+        self._gate = ForegroundService(paths, run)
+        self._started: set[str] = set()
+        """The timers that were started. One that the administrator stops afterwards stays stopped."""
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        cgroup = self._paths.cgroup
+        return tuple(map(CgroupTarget, (str(cgroup.path), *cgroup.external_paths)))
+
+    async def adopt(self) -> bool:
+        return await self._gate.adopt() and self._link.exists()
+
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, ScheduledJobsDriver)
+
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        if isinstance(previous, ScheduledJobsDriver):
+            self._gate.take_over(previous._gate)
+            self._reported_epoch = previous._reported_epoch
+
+    async def run(self) -> None:
+        self._report()
+        while True:
+            try:
+                if not await self.adopt():
+                    await anyio.sleep(OPEN_DELAY_SECONDS)
+                    await self._open_gate()
+                self._report(*await self._check_timers())
+                with anyio.move_on_after(CHECK_SECONDS):
+                    await self._gate.wait_for_exit()
+            except (HasysError, OSError) as error:
+                message = msg("jobs.cannot_run", "the scheduled jobs cannot run: {error}", error=error)
+                self.set_state(State.RUNNING, message, degraded=not self._link.exists())
+                await anyio.sleep(OPEN_DELAY_SECONDS)
+
+    async def stop(self, *, force: bool) -> None:
+        runs = set(self._paths.cgroup.pids()) - {self._paths.load_record().get("pid")}
+        if programs := sorted({info.name for pid in runs if (info := procfs.stat(pid))}):
+            self.context.record_event("JobInterrupted", ", ".join(programs[:MAX_NAMED_PROGRAMS]))
+        await close_gate(self._systemctl, self._group)
+        if not force:
+            await signal_and_wait_for_exit(self._paths.cgroup, signal.SIGTERM, GRACE_SECONDS)
+        await self._gate.stop(force=True)
+
+    def _report(self, *problems: str) -> None:
+        sources = ", ".join(list_sources(self._resource))
+        self.set_state(State.RUNNING, join_texts("; ", filter(None, (*problems, sources))), degraded=False)
+
+    async def _open_gate(self) -> None:
+        await self.stop(force=True)
+        self._started.clear()
+        epoch, socket = self.context.instance.epoch, self._link.with_name(names.SOCKET_NAME)
+        await _in_thread(lambda: timers.forget_outdated_runs(self._files, self._timers, epoch, self._reported_epoch))
+        make_public_directory(socket.parent)
+        socket.unlink(missing_ok=True)
+        await self.context.wait_for_permit()
+        await self._gate.start()
+        # The target vanishes with the process, which closes the gate for systemd too.
+        target = Path(f"/proc/{self._paths.load_record()['pid']}/cwd/{names.SOCKET_NAME}")
+        replace_symlink(self._link, target, durable=False)
+        async for _ in Attempts(GATE_START_SECONDS, 0.05):
+            if self._link.exists():
+                return
+            with anyio.move_on_after(0.05):
+                raise TemporaryError((await self._gate.wait_for_exit()).cause)
+        raise TemporaryError(msg("jobs.gate_timeout", "the gate process did not start in time"))
+
+    async def _check_timers(self) -> list[str]:
+        """Start the timers that have not been started yet, and return the problems."""
+        problems = []
+        if pending := [name for name in self._timers if name not in self._started]:
+            await _in_thread(self._maintain)
+        for name in pending:
+            try:
+                await _in_thread(partial(timers.start_timer, self._files, name))
+                self._started.add(name)
+            except OSError as error:
+                problems.append(msg("jobs.timer_failed", "cannot start {unit}: {error}", unit=name, error=error))
+        services = await to_thread.run_sync(timers.list_services, self._files, self._timers, abandon_on_cancel=True)
+        return problems + [
+            msg("jobs.run_failed", "the last run of {unit} failed; see 'journalctl -u {unit}'", unit=status["Id"])
+            for status in (await self._systemctl.show(*services) if services else ())
+            if status["ActiveState"] == "failed"
+        ]
+
+    def _maintain(self) -> None:
+        with self._files.locked():
+            self._files.maintain([*self._resource.spec.timers, *self._resource.spec.files])
+
+
+async def _in_thread(function: Callable[[], None]) -> None:
+    """Run a function that a stop does not wait for. A timer that it starts afterwards finds the gate closed."""
+    await to_thread.run_sync(function, abandon_on_cancel=True)

@@ -1,0 +1,24 @@
+"""The driver of ScheduledJobs resources. They have no preflight check, which could refuse a move, and no drill."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hasys.api.schema.kinds import scheduled_jobs
+from hasys.model.scheduled_jobs import slice_name
+from hasys.resources.kind_registration import Implementation, ServiceKey
+from hasys.resources.scheduled_jobs.driver import ScheduledJobsDriver
+from hasys.resources.scheduled_jobs.job_files import JobFiles
+
+OPEN_JOB_FILES = ServiceKey[Callable[[str], JobFiles]]()
+
+SCHEDULED_JOBS = Implementation(
+    kind=scheduled_jobs.KIND,
+    create_driver=lambda resource, context, factory: ScheduledJobsDriver(
+        context,
+        resource,
+        factory.build_service_paths(context, [f"system.slice/{slice_name(context.instance.group)}"]),
+        factory.systemctl,
+        factory.services[OPEN_JOB_FILES](context.instance.group),
+    ),
+)

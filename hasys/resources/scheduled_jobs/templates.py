@@ -1,0 +1,91 @@
+"""The texts of the files that tie a group's jobs to its gate. Later versions must recognize them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from hasys.comparison.units import Unit
+from hasys.model import scheduled_jobs as names
+
+_CLIENT = """\
+import socket, sys
+gate = socket.socket(socket.AF_UNIX)
+try:
+    gate.connect(sys.argv[1])
+    sys.exit(gate.recv(1) != b"1")
+except (ConnectionError, FileNotFoundError):
+    sys.exit(1)"""
+ALLOW_MANUAL_START = "# Made by hasys: this node is the Active.\n[Unit]\nRefuseManualStart=no\n"
+
+
+def header(group: str) -> str:
+    return f"# Made by hasys for the jobs of group {group}. See 'hasys docs scheduled-jobs'.\n"
+
+
+def gate_program(group: str, python: str) -> str:
+    """Return the client of the gate. In standalone mode, the link leads to a directory and there is no gate."""
+    socket = f"{names.RUN_DIR}/{group}/{names.SOCKET_NAME}"
+    return (
+        f"#!/bin/sh\n{header(group)}# The exit status is 0 only on the node that runs the group.\n"
+        f"[ -d {names.open_link(group)} ] && exit 0\n[ -S {socket} ] || exit 1\n"
+        f"exec {shlex.quote(python)} -I -S -c '{_CLIENT}' {socket}\n"
+    )
+
+
+def placeholder(group: str, path: str) -> str:
+    """Return the text that stands in for a moved file, so that a package upgrade does not install it again."""
+    return f"#!/bin/sh\n# hasys moved this file to {names.moved_path(group, path)}\n{header(group)}"
+
+
+def is_calendar_only(timer: Unit) -> bool:
+    return "OnCalendar" in timer.settings and not any(re.fullmatch("On.*Sec", key) for key in timer.settings)
+
+
+def timer_drop_in(group: str, timer: Unit) -> str:
+    """Return the drop-in with which a timer starts only behind an open gate, and stops with the group's slice."""
+    slice_name = names.slice_name(group)
+    # Without a stamp, some versions of systemd make up for every run since the timer's previous start.
+    stamp = "[Timer]\nPersistent=true\n" if is_calendar_only(timer) else ""
+    return (
+        f"{header(group)}[Unit]\nConditionPathExists={names.open_link(group)}\n"
+        f"Requires={slice_name}\nAfter={slice_name}\n{stamp}"
+    )
+
+
+def starts_services(service: Unit) -> bool:
+    """Return whether a start pulls in other services, which systemd starts even if the condition fails."""
+    return any(name.endswith((".service", ".socket")) for name in service.words("Requires", "Wants", "BindsTo"))
+
+
+def service_drop_in(group: str, service: Unit) -> str:
+    """Return the drop-in of a timer's service. Unlike the condition, ExecCondition also applies to ``Restart=``."""
+    link, refusal = names.open_link(group), "RefuseManualStart=yes\n" if starts_services(service) else ""
+    return (
+        f"{header(group)}[Unit]\nConditionPathExists={link}\n{refusal}"
+        f"[Service]\nSlice={names.slice_name(group)}\nExecCondition=+/usr/bin/test -e {link}\n"
+        f"Environment={names.GROUP_VARIABLE}={group}\n"
+    )
+
+
+def rotation_state(group: str) -> str:
+    return f"/var/lib/logrotate/{names.GENERATED_PREFIX}{group}.status"
+
+
+def rotation_config(group: str, machine_config: str) -> str:
+    """Return a configuration with the defaults that applied to the rules in /etc/logrotate.d."""
+    defaults = re.split(r"(?m)^\s*include\s+/etc/logrotate\.d", machine_config)[0]
+    defaults = re.sub(r"(?ms)^[ \t]*[\"'/].*?^\s*\}|^[ \t]*(?:#|include\s)[^\n]*\n", "", defaults)
+    return f"{header(group)}{defaults}\ninclude {names.moved_path(group, names.LOGROTATE_DIR)}\n"
+
+
+def rotation_timer(group: str) -> str:
+    return f"{header(group)}[Unit]\nDescription=Log rotation of group {group}\n[Timer]\nOnCalendar=daily\n"
+
+
+def rotation_service(group: str) -> str:
+    config = names.moved_path(group, "/etc/logrotate.conf")
+    return (
+        f"{header(group)}[Unit]\nDescription=Log rotation of group {group}\n[Service]\nType=oneshot\nNice=19\n"
+        f"ExecStart=/usr/sbin/logrotate --state {rotation_state(group)} {config}\n"
+    )
