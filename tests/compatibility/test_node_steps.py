@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hasys.api.schema.node_steps import group_steps, job_steps, service_steps, volume_steps
+from hasys.api.schema.node_steps import group_steps, job_steps, schedule_steps, service_steps, volume_steps
 from hasys.api.schema.node_steps import postgresql_steps as pg
 from hasys.api.schema.node_steps.base import STEPS, StepCall, parse_command
 from hasys.api.schema.node_steps.replies import read_reply, write_reply
@@ -29,6 +29,7 @@ from tests import ROOT
 RELEASE = "5144097a"
 LATER_STEPS: set[object] = {group_steps.skip_quarantine, pg.repair_settings, volume_steps.stage, volume_steps.commit}
 """The steps that this release does not have."""
+LATER_STEPS |= {getattr(schedule_steps, name) for name in ("take", "list_names", "release", "offer", "install")}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"
 PEER = {"name": "", "state": "Connected", "role": "Secondary", "disk": "UpToDate", "behind": 0, "left": None}

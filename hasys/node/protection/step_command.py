@@ -13,7 +13,7 @@ from hasys.api.schema.node_steps.base import (
 from hasys.config import NodeConfig
 from hasys.manager.protection.settings import load_protection
 from hasys.model.service_protection import Findings, Handback, Prerequisites
-from hasys.node.protection import manager_steps, path_changes
+from hasys.node.protection import job_steps, manager_steps, path_changes
 from hasys.node.protection.handback import hand_back, remove_metadata_of
 from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.packages import open_package_database
@@ -46,12 +46,19 @@ def get_handlers(config: NodeConfig) -> Handlers:
         with suppress(OSError):  # Another group has a record.
             records.rmdir()
 
+    def give_back(request: Handback) -> Findings:
+        try:
+            return hand_back(request, node)
+        finally:  # The jobs must not stay off because a service fails to start.
+            job_steps.release(config, request.group, None, request.holder)
+
     return dict(
         (
+            *job_steps.get_handlers(config).items(),
             service_steps.check.handled_by(_check),
             service_steps.sockets.handled_by(read_socket_units),
             service_steps.take_over.handled_by(take_over),
-            service_steps.hand_back.handled_by(lambda request: hand_back(request, node)),
+            service_steps.hand_back.handled_by(give_back),
             service_steps.remove_metadata.handled_by(remove_metadata_of),
             service_steps.save.handled_by(save),
             service_steps.load.handled_by(load),

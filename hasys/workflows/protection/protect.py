@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of
@@ -19,6 +19,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
+from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
@@ -31,6 +32,7 @@ from hasys.workflows.node_calls import (
 )
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection, service_manifest
+from hasys.workflows.protection.jobs import add_jobs, hold_jobs
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.protection.unprotect import read_boot_units, unprotect_group
@@ -58,6 +60,7 @@ class ProtectPlan:
     manifest: str
     trial_manifest: str
     """The manifest with only the first node."""
+    jobs: JobPlan = field(default_factory=JobPlan)
 
 
 async def select_nodes(cluster: Client, local_node: str, requested: Sequence[str]) -> list[str]:
@@ -193,6 +196,7 @@ async def execute_protect(
         cluster, plan.group, command, f"hasys unprotect {plan.group}", expiry=pb.UnfinishedCommand.Never
     ):
         on_progress(msg("protect.restarting", "restarting {unit} in group {group}", unit=names, group=plan.group))
+        await hold_jobs(cluster, plan.group, source, plan.jobs)
         await take_over_units(cluster, source, profile)
         await wait_until_running(cluster, await _apply(cluster, plan.trial_manifest, timeout), timeout)
         if plan.addresses is not None and profile.main_listener is not None:
@@ -204,6 +208,7 @@ async def execute_protect(
             on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
             await take_over_units(cluster, node, profile)
         applied = await _apply(cluster, plan.manifest, timeout)
+        await add_jobs(cluster, plan.group, source, plan.jobs, timeout)
     await wait_until_running(cluster, applied, timeout)
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
-from hasys.cli.commands.protect import proposal
+from hasys.cli.commands.protect import jobs, proposal
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.output.printing import print_message
@@ -22,17 +22,19 @@ from hasys.util.files import create_and_sync_file
 from hasys.workflows.installation import modules
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
+from hasys.workflows.protection.jobs import add_jobs, extend_manifest
 
 
 def protect_without_module(request: Request) -> None:
     """Build the group from the inspection."""
     profile = request.profile
+    request = jobs.plan_jobs(request, (*profile.directories, *(file.path for file in profile.files)))
     plan = run_with_client(
         lambda cluster: workflow.plan_protect(
             cluster, profile, request.group, request.nodes, request.address, request.site_addresses
         )
     )
-    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
+    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name), jobs=request.jobs)
     objects = workflow.load_manifest(plan.manifest).objects
     request.report.propose(plan.manifest, objects)
     proposal.print_group(request.group, objects)
@@ -70,6 +72,8 @@ def protect_without_module(request: Request) -> None:
 def protect_with_module(request: Request, definition: Module, values: dict[str, str]) -> None:
     """Build the group of a lone service from its module."""
     profile, group = request.profile, request.group
+    folder = [values["folder"]] if "folder" in values else profile.data_directories
+    request = jobs.plan_jobs(request, (*profile.config_directories, *folder))
     needed = profile.prerequisites
     unit_files = {path: value for path, value in needed.identical_files.items() if "/systemd/" in path}
     needed, findings = replace(needed, identical_files=unit_files), Findings(profile.findings.obstacles)
@@ -115,6 +119,7 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
                 cluster, plan, request.timeout, dry_run_first=False, on_progress=print_message, on_warning=warn
             )
         )
+        run_with_client(lambda cluster: add_jobs(cluster, group, request.nodes[0], request.jobs, request.timeout))
 
     if values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
         install()
@@ -139,6 +144,7 @@ def _check_findings(request: Request, profile: ServiceProfile) -> None:
 
 def _is_confirmed(request: Request, manifest: str) -> bool:
     """State what applying does, and return whether to apply."""
+    jobs.print_jobs(request.jobs, request.report)
     print_message(
         msg(
             "protect.consequences",
@@ -152,7 +158,7 @@ def _is_confirmed(request: Request, manifest: str) -> bool:
     if not (request.dry_run or request.yes):
         proposal.confirm(default=True)
     if request.out is not None:
-        create_and_sync_file(request.out, manifest)
+        create_and_sync_file(request.out, extend_manifest(manifest, request.group, request.jobs))
     return not request.dry_run
 
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import ServiceProfile
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 
@@ -29,3 +30,6 @@ class Request:
     report: ProposalReport
     skipped: Sequence[str] = ()
     """The arguments of ``--skip``: real paths, and the names of units and jobs."""
+    added_jobs: Sequence[str] = ()
+    skipped_jobs: Sequence[str] = ()
+    jobs: JobPlan = field(default_factory=JobPlan)

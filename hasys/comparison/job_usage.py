@@ -1,0 +1,118 @@
+"""Find what a scheduled job uses, by reading its command and the scripts that it calls."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from hasys.comparison.job_inventory import LocalJob, home_of
+from hasys.comparison.machine import Machine, is_below
+from hasys.comparison.packages import PackageDatabase
+
+MAX_SCRIPTS, MAX_PATHS = 20, 200
+"""The numbers of scripts that are read for one job, and of paths that are followed in each."""
+SCRIPT_SUFFIXES = (".sh", ".bash", ".py", ".pl", ".rb", ".php", ".js")
+_SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_PATH = re.compile(r"(?<![\w/.$})*\]])/\w[\w.+@-]*(?:/[\w.+@*-]+)*")
+_RELATIVE_PATH = re.compile(r"(?<![^\s;&|('\"])[\w.-]*[./][\w./-]+")
+_DIRECTORY = re.compile(r"(?:\bcd\s+|WorkingDirectory=)[\"']?(/[\w./+@-]*)")
+_HOME = re.compile(r"(?<![\w/])~(?=/)|\$HOME\b|\$\{HOME\}")
+_CONSTANT = re.compile(r"^\s*(?:export\s+)?(\w+)=[\"']?(/[\w./+@-]+)[\"']?\s*$", re.MULTILINE)
+_COMMAND = re.compile(
+    r"(?:^|[;|&(`{]|\s-c\s+[\"']|\b(?:exec|then|else|do|if)\s)[ \t]*(?:\w+=\S*[ \t]+)*([\w/.+-]+)(?=([^;|&\n]*))",
+    re.MULTILINE,
+)
+_WRAPPERS = ("sudo", "runuser", "nice", "ionice", "flock", "timeout", "env", "nohup", "chronic", "xargs", "time")
+_SETTINGS_FILE = re.compile(
+    r"(?:(?:^|[\s;&|])(?:\.|source|-c)\s+|"
+    r"--(?:defaults(?:-extra)?-file|config|password-file|exclude-from)[= ]|(?<!<)<\s*)"
+    r"[\"']?(/[\w./+@-]+)",
+    re.MULTILINE,
+)
+_UNCOMPARED = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp", "/var/run", "/var/lock")  # noqa: S108
+
+
+@dataclass(slots=True)
+class JobUsage:
+    """The things that a job mentions."""
+
+    text: str = ""
+    """The command and the scripts, without comments."""
+    paths: set[str] = field(default_factory=set)
+    """The paths, both as written and without symbolic links."""
+    programs: set[str] = field(default_factory=set)
+    files: set[str] = field(default_factory=set)
+    """The scripts and settings that an interpreter or a program reads."""
+
+
+def find_usage(machine: Machine, packages: PackageDatabase, job: LocalJob) -> JobUsage:
+    return machine.memoize(("job usage", job.name, job.text), lambda: _read_job(machine, packages, job))
+
+
+def _read_job(machine: Machine, packages: PackageDatabase, job: LocalJob) -> JobUsage:
+    usage, home = JobUsage(), home_of(job.user)
+    search_path = f"{job.line.environment.get('PATH', '') if job.line else ''}:{_SEARCH_PATH}".split(":")
+    # The text of a general tool, such as certbot or savelog, says nothing about the job that calls it.
+    readable = ("", packages.owner_of(job.file if job.units else job.source))
+    texts, seen = [(job.text, not job.is_rotation)], set[str]()
+    for raw, is_shell in texts:  # The list grows by at most MAX_SCRIPTS entries.
+        text = _expand(raw, home)
+        usage.text += f"{text}\n"
+        paths = _PATH.findall(text) + re.findall(r"\A#!\s*(/\S+)", raw)
+        commands = re.findall(r"\A#!\s*\S*/env\s+(\w\S*)", raw)
+        if is_shell:
+            bases = _DIRECTORY.findall(text)[:3] or [home]
+            relative = (f"{base}/{word}" for word in _RELATIVE_PATH.findall(text)[:MAX_PATHS] for base in bases)
+            paths += (os.path.normpath(path) for path in relative if machine.locate(path).is_file)
+            commands += _list_commands(text)
+        for command in list(dict.fromkeys(commands))[:MAX_PATHS]:
+            candidates = (f"{directory}/{command}" for directory in search_path if directory.startswith("/"))
+            paths += [path for path in candidates if machine.locate(path).is_file][:1]
+        settings = _SETTINGS_FILE.findall(text) if is_shell else []
+        for path in [path for path in dict.fromkeys(paths) if not is_below(path, *_UNCOMPARED)][:MAX_PATHS]:
+            location = machine.locate(path)
+            usage.paths |= {path, location.path}
+            if location.entry is None or not location.is_file or path in seen:
+                continue
+            seen.add(path)
+            is_text = path.endswith(SCRIPT_SUFFIXES) or path in settings
+            magic = _read_magic(machine, location.path) if is_text or location.entry.mode & 0o111 else b""
+            if location.entry.mode & 0o111 and (is_text or magic in (b"#!", b"\x7fE") or path == job.text):
+                usage.programs.add(path)
+            elif is_text or path.endswith(".jar"):
+                usage.files.add(path)
+            else:
+                continue
+            if (
+                magic not in (b"", b"\x7fE")
+                and len(texts) <= MAX_SCRIPTS
+                and packages.owner_of(location.path) in readable
+            ):
+                script = machine.read_text(path)
+                texts.append((script, is_shell_script(path, script)))
+    return usage
+
+
+def is_shell_script(path: str, text: str) -> bool:
+    if text.startswith("#!"):
+        return re.match(r"#!.*\b(ba|da|k|z)?sh\b", text) is not None
+    return os.path.splitext(path)[1] in ("", ".sh", ".bash")
+
+
+def _read_magic(machine: Machine, path: str) -> bytes:
+    return machine.derive("magic", path, lambda: machine.read_bytes(path, 2))
+
+
+def _expand(text: str, home: str) -> str:
+    """Remove comments and search paths, and replace the variables that stand for a path."""
+    text = home.join(_HOME.split(re.sub(r"(?m)^[ \t]*(#|//).*|\bPATH=\S+", "", text)))
+    constants = dict(_CONSTANT.findall(text))
+    return re.sub(r"\$\{(\w+)\}|\$(\w+)", lambda match: constants.get(match[1] or match[2], match[0]), text)
+
+
+def _list_commands(text: str) -> Iterator[str]:
+    for command, arguments in _COMMAND.findall(text):
+        words = [command, *(arguments.split() if os.path.basename(command) in _WRAPPERS else ())]
+        yield from (word for word in words if re.fullmatch(r"[A-Za-z][\w.+-]+", word))

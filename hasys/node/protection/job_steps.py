@@ -1,0 +1,97 @@
+"""Carry out the steps that give scheduled jobs to a group, copy them and give them back."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from hasys.api.client import Client, from_node_config
+from hasys.api.schema.node_steps import schedule_steps
+from hasys.api.schema.node_steps.base import Handlers
+from hasys.config import NodeConfig
+from hasys.model import scheduled_jobs as names
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.node.certificates.ca_distribution import current_members
+from hasys.node.protection.job_search import MachineWithReplicas
+from hasys.resources.scheduled_jobs.definitions import Definition, export_definitions, install_definitions
+from hasys.resources.scheduled_jobs.job_files import JobFiles
+from hasys.util import dataclass_json
+from hasys.util.offers import MAX_READ_BYTES, Offer
+from hasys.v1 import api_pb2 as api
+
+
+def get_handlers(config: NodeConfig) -> Handlers:
+    return dict(
+        (
+            schedule_steps.take.handled_by(partial(_take, config)),
+            schedule_steps.list_names.handled_by(partial(_list_names, config)),
+            schedule_steps.release.handled_by(partial(release, config)),
+            schedule_steps.offer.handled_by(partial(_offer, config)),
+            schedule_steps.install.handled_by(partial(_install, config)),
+        )
+    )
+
+
+def release(config: NodeConfig, group: str, jobs: list[str] | None, holder: str) -> None:
+    if group and Path(names.CONFIG_DIR, group).is_dir():
+        with _open(config, group) as files:
+            files.release(jobs, is_holder=holder == config.name)
+
+
+def _take(config: NodeConfig, group: str, jobs: list[str], former_group: str) -> None:
+    inherited = _list_names(config, former_group) if former_group else []
+    with _open(config, group) as files:
+        files.take([*jobs, *inherited])
+
+
+def _list_names(config: NodeConfig, group: str) -> list[str]:
+    with _open(config, group) as files:
+        return [job.name for job in files.list_own_jobs() if job.source != names.periodic_crontab(group)]
+
+
+def _offer(config: NodeConfig, group: str, name: str, readers: list[str]) -> None:
+    if not readers:
+        Offer(config.run_dir, name).withdraw()
+        return
+    with _open(config, group) as files:
+        Offer(config.run_dir, name).publish(readers, dataclass_json.encode(export_definitions(files)))
+
+
+def _install(config: NodeConfig, group: str, name: str, source: str) -> None:
+    definitions = dataclass_json.decode(list[Definition], asyncio.run(_read_offer(config, name, source)))
+    with _open(config, group) as files:
+        install_definitions(files, definitions)
+
+
+async def _read_offer(config: NodeConfig, name: str, source: str) -> bytes:
+    context, content = from_node_config(config), b""
+    servers = next(member.api_endpoints for member in await current_members(config, context) if member.name == source)
+    async with Client(replace(context, servers=servers, follow_leader=False)) as client:
+        while True:
+            request = api.ReadOfferRequest(
+                offer=name, ranges=[api.FileRange(offset=len(content), length=MAX_READ_BYTES)]
+            )
+            (part,) = (await client.call("/hasys.v1.Nodes/ReadOffer", request, api.ReadOfferResponse, 30)).parts
+            if not part:
+                return content
+            content += part
+
+
+@contextmanager
+def _open(config: NodeConfig, group: str) -> Iterator[JobFiles]:
+    if not re.fullmatch(r"[a-z0-9-]+", group):
+        raise Refused(msg("api.malformed_request", "the request is malformed"))
+    files = JobFiles(group, config.quarantine_index_dir, MachineWithReplicas())
+    try:
+        with files.locked():
+            yield files
+    except Refused:
+        raise
+    except OSError as error:
+        raise Refused(f"{error.filename}: {error.strerror}" if error.filename else str(error)) from None

@@ -1,0 +1,172 @@
+"""Add scheduled jobs to a group, copy them to its other nodes, and remove them. Every function can be repeated."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection, Iterable, MutableSequence, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import yaml
+from google.protobuf.json_format import MessageToDict
+
+from hasys.api.schema.kinds import ref_of, unwrap_resource
+from hasys.api.schema.kinds.scheduled_jobs import KIND, list_sources
+from hasys.api.schema.manifest import Manifests, load
+from hasys.api.schema.node_steps import schedule_steps
+from hasys.model import scheduled_jobs as names
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, NotFound
+from hasys.model.scheduled_jobs import JobPlan
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manifests.apply import apply_manifests
+from hasys.workflows.node_calls import call_step, reachable_servers
+from hasys.workflows.wait import wait_until_gone
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+def build_resource(group: str, objects: Sequence[pb.Object], plan: JobPlan, without: Collection[str] = ()) -> pb.Object:
+    """Return the ScheduledJobs among a group's objects, or a new one, extended by a plan.
+
+    It starts after all other resources, except those named in ``without``.
+    """
+    result = pb.Object(scheduled_jobs=pb.ScheduledJobs(metadata=pb.Metadata(group=group, name=f"{group[:58]}-jobs")))
+    if existing := _find_resource(objects):
+        result.scheduled_jobs.metadata.name = existing.scheduled_jobs.metadata.name
+        result.scheduled_jobs.metadata.labels.update(existing.scheduled_jobs.metadata.labels)
+        result.scheduled_jobs.spec.CopyFrom(existing.scheduled_jobs.spec)
+    spec = result.scheduled_jobs.spec
+    _update(spec.timers, filter(names.is_timer, plan.names))
+    _update(spec.files, filter(names.is_job_file, plan.names))
+    _update(spec.crontabs, filter(names.is_crontab, map(names.source_of, plan.names)), spec.files)
+    _update(
+        spec.ignored, plan.ignored, [name for name in spec.ignored if {name, names.source_of(name)} & {*plan.names}]
+    )
+    after = {
+        resource.metadata.name: resource.spec.after
+        for resource in map(unwrap_resource, objects)
+        if resource is not None and resource.metadata.name not in without and not resource.metadata.HasField("deleting")
+    }
+    later = {result.scheduled_jobs.metadata.name}
+    for _ in after:
+        later |= {name for name in after if later.intersection(after[name])}
+    earlier = after.keys() - later
+    spec.after[:] = sorted(earlier - {name for other in earlier for name in after[other]})
+    return result
+
+
+def extend_manifest(manifest: str, group: str, plan: JobPlan) -> str:
+    """Return the manifest of a new group with the resource that :func:`add_jobs` will create."""
+    if not (plan.taken or plan.ignored):
+        return manifest
+    resource = build_resource(group, load([(group, manifest)]).objects, plan).scheduled_jobs
+    document = {"apiVersion": "hasys/v1", "kind": KIND.name, **MessageToDict(resource)}
+    return f"{manifest.rstrip()}\n---\n{yaml.safe_dump(document, sort_keys=False, allow_unicode=True)}"
+
+
+async def hold_jobs(cluster: Client, group: str, source: str, plan: JobPlan) -> None:
+    """Put the jobs of the node ``source`` behind the gate, so that none starts a service that hasys is taking over."""
+    if plan.taken:
+        await call_step(cluster, source, schedule_steps.take(group, list(plan.names), ""))
+
+
+async def add_jobs(cluster: Client, group: str, source: str, plan: JobPlan, timeout: float) -> None:
+    """Give an existing group the jobs of the node ``source``."""
+    if not (plan.taken or plan.ignored):
+        return
+    resource = build_resource(group, await _list_objects(cluster, group), plan)
+    await _apply(cluster, resource, timeout, dry_run=True)
+    await hold_jobs(cluster, group, source, plan)
+    await _apply(cluster, resource, timeout)
+    if plan.taken:
+        await copy_jobs(cluster, group, source, await _reachable_nodes(cluster, group))
+
+
+async def copy_jobs(cluster: Client, group: str, source: str, nodes: Sequence[str]) -> None:
+    """Give these nodes the definitions that ``source`` has. They must have the jobs' users and units already."""
+    readers, offer = [node for node in nodes if node != source], f"jobs-{secrets.token_hex(8)}"
+    if not readers or _find_resource(await _list_objects(cluster, group)) is None:
+        return
+    await call_step(cluster, source, schedule_steps.offer(group, offer, readers))
+    try:
+        for node in readers:
+            await call_step(cluster, node, schedule_steps.install(group, offer, source))
+    finally:
+        with suppress(HasysError):  # The offer also ends by itself.
+            await call_step(cluster, source, schedule_steps.offer(group, offer, []))
+
+
+async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[str], timeout: float) -> None:
+    """Give jobs back to the node ``holder``, and turn them off on the others. The group then ignores them."""
+    objects = await _list_objects(cluster, group)
+    resource = build_resource(group, objects, JobPlan())
+    spec = resource.scheduled_jobs.spec
+    present = await call_step(cluster, holder, schedule_steps.list_names(group)) if _find_resource(objects) else []
+    known = {*present, *map(names.source_of, present), *list_sources(resource.scheduled_jobs), *spec.ignored}
+    if unknown := [name for name in jobs if name not in known]:
+        raise NotFound(
+            msg(
+                "jobs.not_in_group",
+                "group {group} has no job {name}; see 'hasys get jobs'",
+                group=group,
+                name=unknown[0],
+            )
+        )
+    sources = set(map(names.source_of, jobs))
+    removed = [name for name in present if name in jobs or names.source_of(name) in jobs]
+    remaining = {names.source_of(name) for name in present if name not in removed}
+    _update(spec.timers, (), sources)
+    _update(spec.files, (), sources)
+    _update(spec.crontabs, sources & remaining, sources - remaining)
+    _update(spec.ignored, removed)
+    await _apply(cluster, resource, timeout)
+    for node in sorted(await _reachable_nodes(cluster, group), key=lambda node: node == holder):
+        await call_step(cluster, node, schedule_steps.release(group, list(jobs), holder))
+
+
+async def move_jobs(cluster: Client, group: str, other: str, source: str, timeout: float) -> None:
+    """Give a group the jobs of the group ``other``, whose ScheduledJobs is deleted."""
+    former = _find_resource(await _list_objects(cluster, other))
+    if former is None:
+        return
+    resource = build_resource(group, await _list_objects(cluster, group), JobPlan())
+    for field in ("timers", "files", "crontabs", "ignored"):
+        _update(getattr(resource.scheduled_jobs.spec, field), getattr(former.scheduled_jobs.spec, field))
+    # If the command is interrupted after this step, the comparison names the jobs that the group has yet to get.
+    await call_step(cluster, source, schedule_steps.take(group, [], other))
+    await cluster.delete(ref_of(former))
+    await wait_until_gone(cluster, [ref_of(former)], timeout)
+    await _apply(cluster, resource, timeout)
+    await copy_jobs(cluster, group, source, await _reachable_nodes(cluster, group))
+    for node in await _reachable_nodes(cluster, other):
+        await call_step(cluster, node, schedule_steps.release(other, None, ""))
+
+
+async def order_jobs_last(cluster: Client, group: str, timeout: float, without: Collection[str] = ()) -> None:
+    """Make the jobs start after the group's other resources, except those that are about to be deleted."""
+    if _find_resource(objects := await _list_objects(cluster, group)):
+        await _apply(cluster, build_resource(group, objects, JobPlan(), without), timeout)
+
+
+def _update(field: MutableSequence[str], added: Iterable[str], removed: Collection[str] = ()) -> None:
+    field[:] = [name for name in dict.fromkeys((*field, *added)) if name not in removed]
+
+
+def _find_resource(objects: Sequence[pb.Object]) -> pb.Object | None:
+    return next((obj for obj in objects if obj.HasField("scheduled_jobs")), None)
+
+
+async def _list_objects(cluster: Client, group: str) -> Sequence[pb.Object]:
+    return (await cluster.list("", group)).objects
+
+
+async def _reachable_nodes(cluster: Client, group: str) -> list[str]:
+    reachable = await reachable_servers(cluster)
+    return [node.name for node in (await cluster.get("Group", group)).group.spec.nodes if node.name in reachable]
+
+
+async def _apply(cluster: Client, resource: pb.Object, timeout: float, *, dry_run: bool = False) -> None:
+    async for _ in apply_manifests(cluster, Manifests([resource]), timeout, dry_run=dry_run):
+        pass

@@ -1,0 +1,133 @@
+"""Test that scheduled jobs follow their group, with real cron, systemd and logrotate."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from hasys.util.waiting import wait_until
+from tests.e2e.applications.images import Software
+from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.manual.images import Images
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+PACKAGES = Software(["nginx cron logrotate dbus libpam-systemd procps"])
+_UNITS = r"""
+mkdir -pm 1777 /var/log/jobs
+cat >/usr/local/bin/note <<'END'
+#!/bin/sh
+echo "$(date +%H:%M) $2" >>/var/log/jobs/$1
+END
+chmod +x /usr/local/bin/note
+timer() {
+  printf '[Timer]\nAccuracySec=1\n%b\n[Install]\nWantedBy=timers.target\n' "$2" >/etc/systemd/system/$1.timer
+  printf '[Unit]\nRequires=nginx.service\n[Service]\nType=oneshot\nExecStart=%s\n' "$3" >/etc/systemd/system/$1.service
+}
+timer dump 'OnCalendar=minutely\nPersistent=true' '/usr/local/bin/note dump'
+timer weekly 'OnCalendar=weekly\nPersistent=true' '/usr/local/bin/note weekly'
+timer plain 'OnCalendar=minutely' '/usr/local/bin/note plain'
+timer relative 'OnBootSec=1\nOnUnitActiveSec=1h\nPersistent=true' '/usr/local/bin/note relative'
+timer broken 'OnCalendar=*:*:0/5' /bin/false
+timer long 'OnCalendar=minutely' '/bin/su - www-data -s /bin/sh -c "sleep 7001"'
+systemctl daemon-reload
+"""
+_JOBS = r"""
+systemctl enable dump.timer weekly.timer plain.timer relative.timer broken.timer long.timer
+printf 'WORD=hello\n* * * * * www-data /usr/local/bin/note cron "$WORD $(cat)"%%input\n' >/etc/cron.d/site
+crontab - <<'END'
+* * * * * /usr/local/bin/note machine
+* * * * * [ -d /etc/hasys-jobs ] && su - www-data -s /bin/sh -c 'setsid sleep 7002 & sleep 7003' # token=sesame
+END
+printf '#!/bin/sh\ncd /var/www && /usr/local/bin/note hourly\n' >/etc/cron.hourly/site; chmod +x /etc/cron.hourly/site
+sed -i 's/^17 /* /' /etc/crontab
+echo line >/var/www/site.log; printf '/var/www/site.log {\n size 1\n}\n' >/etc/logrotate.d/site
+"""
+_DEFINITIONS = (
+    "crontab -l; cat /etc/cron.d/* /etc/cron.hourly/* /etc/logrotate.d/*; systemctl cat dump.timer dump.service"
+)
+_GATE = "/etc/hasys-jobs/nginx/gate"
+_HAS_RUNS = "[ $(pgrep -cfx 'sleep 700[123]') -ge 3 ] && ! ps -o cgroup:200= -C sleep | grep session-"
+_HAS_NO_RUNS = "! pgrep -fx 'sleep 700[123]'"
+_EACH_MINUTE = ("cron", "hourly", "dump", "plain")
+
+
+def wait_for(office: Office, node: str, command: str, seconds: float = 90) -> None:
+    if not wait_until(lambda: office[node].run(command, check=False).status == 0, seconds, 1):
+        report = "hasys status nginx; hasys diff nginx; systemctl list-timers --all; ps -eo pid,cgroup:70,args"
+        office.sh(node, f"({report}; tail /var/log/jobs/*; journalctl -n 40) | cat", check=False)
+        pytest.fail(f"{node}# {command}")
+
+
+def runs(office: Office, node: str, job: str) -> list[str]:
+    return office[node].run(f"cat /var/log/jobs/{job} 2>/dev/null", check=False).output.splitlines()
+
+
+def protect(office: Office) -> str:
+    """Protect nginx with its jobs, and return their definitions from before."""
+    office["n2"].run(_UNITS)
+    office["n2"].run("echo '* * * * * touch /run/own-job' | crontab -")
+    office["n1"].run(_UNITS + _JOBS)
+    before = office["n1"].run(_DEFINITIONS).output
+    taken, _, left = office.sh("n1", f"hasys protect nginx --address {VIP} --yes").output.partition(
+        "stay on this server"
+    )
+    assert all(name in taken for name in ("dump.timer", "cron.d/site", "cron.hourly/site", "logrotate.d/site"))
+    assert "note machine" in left
+    assert "sesame" not in taken
+    return before
+
+
+def test_jobs_follow_the_group_and_return(images: Images) -> None:
+    with open_office(images, PACKAGES, second=PACKAGES) as office:
+        before = protect(office)
+        wait_for(office, "n1", f"{_HAS_RUNS} && cd /var/log/jobs && ls {' '.join(_EACH_MINUTE)} relative")
+        assert runs(office, "n1", "cron")[-1].endswith(" hello input")
+        assert not any(runs(office, "n2", job) for job in (*_EACH_MINUTE, "machine"))
+        office.sh("n2", f"! systemctl start dump.service && ! systemctl is-active nginx dump.timer && ! {_GATE}")
+
+        office.sh("n1", "hasys switchover nginx --yes")
+        office.sh("n1", f"{_HAS_NO_RUNS} && ! systemctl is-active dump.timer && ! {_GATE}")
+        wait_for(office, "n2", f"{_HAS_RUNS} && cd /var/log/jobs && ls {' '.join(_EACH_MINUTE)} relative /run/own-job")
+        office.sh("n2", "systemctl start hasys-jobs-nginx-logrotate.service relative.service && ls /var/www/site.log.1")
+        office.sh(
+            "n2", "hasys status nginx; hasys get jobs; hasys diff nginx; crontab -l; hasys events | grep JobInterrupted"
+        )
+        office.sh("n2", "! grep -r sesame /var/lib/hasys")
+
+        # The stamps of n1 are now older than the last run.
+        office.sh("n1", "hasys switchover nginx --yes")
+        wait_for(office, "n1", "systemctl is-active hasys-jobs-nginx-logrotate.timer")
+        wait_for(office, "n1", "[ $(wc -l </var/log/jobs/relative) = 2 ]", 10)
+        office.sh("n1", "hasys unprotect nginx --yes")
+        for job in _EACH_MINUTE:
+            assert set(Counter(runs(office, "n1", job) + runs(office, "n2", job)).values()) == {1}, job
+        assert office["n1"].run(_DEFINITIONS).output == before
+        office.sh("n1", "systemctl is-enabled dump.timer && systemctl is-active dump.timer && ! ls /etc/hasys-jobs")
+        office.sh(
+            "n2", "! systemctl is-enabled dump.timer && ! grep '^[^#].*www' /etc/cron.{d,hourly}/site <(crontab -l)"
+        )
+
+
+def test_fence_ends_the_runs_and_a_boot_starts_none(images: Images) -> None:
+    with open_office(images, PACKAGES, second=PACKAGES) as office:
+        protect(office)
+        wait_for(office, "n1", "systemctl is-active hasys-jobs-nginx-logrotate.timer")
+        office.sh("n1", "hasys stop nginx --yes")
+        office.sh("n1", "touch -d '8 days ago' /var/lib/systemd/timers/stamp-weekly.timer && hasys start nginx")
+        wait_for(office, "n1", f"{_HAS_RUNS} && test -e /var/log/jobs/weekly")
+
+        office["n1"].run("ip link set eth0 down")
+        wait_for(office, "n2", _GATE, 120)
+        office.sh("n1", f"! timeout 2 {_GATE} && ip link set eth0 up && ip route replace default via 192.0.2.254")
+        wait_for(office, "n1", f"{_HAS_NO_RUNS} && ! systemctl is-active dump.timer nginx")
+
+        office["n2"].run("rm /etc/systemd/system/*.wants/hasys-*; sync")
+        office["n2"].power_off()
+        office["n2"].power_on()
+        office["n2"].wait_booted()
+        office["n2"].run("rm -f /var/log/jobs/* /run/own-job")
+        wait_for(office, "n2", "test -e /run/own-job")
+        office.sh("n2", "! systemctl is-active dump.timer nginx && ! pgrep -f 'hasys[.]reconciler'")
+        assert not any(runs(office, "n2", job) for job in _EACH_MINUTE)

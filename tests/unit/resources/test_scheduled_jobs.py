@@ -1,0 +1,292 @@
+"""Test how scheduled jobs are found, gated, copied and given back, on directories that stand for two servers."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hasys.comparison.machine import Machine
+from hasys.model.crontab import Crontab, mask_secrets
+from hasys.model.errors import Refused
+from hasys.model.scheduled_jobs import STAMP_PREFIX, Job, JobPlan, JobScope, is_job_name
+from hasys.node.protection.job_search import find_jobs
+from hasys.resources.scheduled_jobs import templates, timers
+from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
+from hasys.resources.scheduled_jobs.job_files import JobFiles
+from hasys.util.quarantine import Quarantine
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.protection.jobs import build_resource
+from tests.support.messages import pattern
+
+GATE = "/etc/hasys-jobs/shop/gate || exit 0; "
+SHOP = JobScope(
+    ("nginx.service", "mariadb.service"),
+    ("root", "www-data"),
+    ("/var/www", "/var/lib/mysql", "/etc/letsencrypt"),
+    ("shop",),
+)
+
+
+class Server:
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.calls: list[str] = []
+        self.files = self.open("shop")
+        self.write("/etc/debian_version", "12\n")
+        self.install("base-files", {})
+
+    def open(self, group: str) -> JobFiles:
+        machine = Machine(str(self.root))
+        return JobFiles(
+            group, self.root / "quarantine", machine, lambda *words, **_: self.calls.append(" ".join(words))
+        )
+
+    def write(self, name: str, text: str) -> None:
+        path = self.files.path(name)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(text.encode(errors="surrogateescape"))
+        path.chmod(0o755 if text.startswith("#!") else 0o644)
+
+    def install(self, package: str, files: dict[str, str]) -> None:
+        stanza = f"Package: {package}\nStatus: install ok installed\nArchitecture: all\nVersion: 1\nConffiles:\n"
+        stanza += "".join(f" {name} 0\n" for name in files if name.startswith("/etc/")) + "\n"
+        self.write("/var/lib/dpkg/status", self.files.read("/var/lib/dpkg/status") + stanza)
+        self.write(f"/var/lib/dpkg/info/{package}.list", "".join(f"{name}\n" for name in ("/.", *files)))
+        for name, text in files.items():
+            self.write(name, text)
+
+    def add_timer(self, timer: str = "OnCalendar=daily", service: str = "Requires=mariadb.service") -> None:
+        self.write("/etc/systemd/system/dump.timer", f"[Timer]\n{timer}\n")
+        self.write("/etc/systemd/system/dump.service", f"[Unit]\n{service}\n")
+        self.write("/etc/systemd/system/timers.target.wants/dump.timer", "")
+
+    def find(self, add: tuple[str, ...] = (), skip: tuple[str, ...] = ()) -> JobPlan:
+        return find_jobs(SHOP, add, skip, group="shop", root=str(self.root))
+
+    def snapshot(self) -> dict[Path, tuple[int, bytes]]:
+        return {
+            path: (path.lstat().st_mode, path.read_bytes()) for path in self.root.glob("etc/**/*") if path.is_file()
+        }
+
+    def quarantined(self) -> list[str]:
+        return [entry.origin.path for entry in Quarantine(self.root / "quarantine").entries()]
+
+
+@pytest.fixture
+def n1(tmp_path: Path) -> Server:
+    return Server(tmp_path / "n1")
+
+
+@pytest.fixture
+def n2(tmp_path: Path) -> Server:
+    return Server(tmp_path / "n2")
+
+
+def add_each_kind(server: Server) -> None:
+    server.add_timer()
+    server.write(
+        "/etc/crontab", "# \udcb9\udce9\n5 3 * * * root run-parts /etc/cron.daily\n1 2 * * *\troot\tmysqldump x\n"
+    )
+    server.write("/etc/cron.d/shop", "MAILTO=ops\n* * * * * www-data a; b%input\n@reboot www-data c\n")
+    server.write("/etc/cron.daily/shop", "#!/usr/bin/perl\nunlink '/var/www/old';\n")
+    server.write("/etc/logrotate.d/shop", "/var/www/logs/*.log {\n  daily\n}\n")
+    server.write("/srv/deployed", "@daily www-data linked\n")
+    server.files.path("/etc/cron.d/linked").symlink_to("../../srv/deployed")
+
+
+@pytest.mark.parametrize(
+    ("line", "belongs"),
+    [
+        ("www-data true", True),
+        ("root cd /var/www/shop && php cron.php", True),
+        ("root /usr/bin/mysqldump -pX shop | gzip >/backup/$(date +\\%F)", True),
+        ("root cd /opt && ./outer.sh", True),
+        ("root systemctl reload nginx", True),
+        ("root sudo -u www-data php occ", True),
+        ("root certbot -q renew", True),
+        ("root curl -s http://localhost/tasks", True),
+        ("root wget -qO- https://shop.example/wp-cron.php", True),
+        ("root curl https://cronitor.example/ping", False),
+        ("root mysqldump -h other.example shop", False),
+        ("root pg_dump shop", False),
+        ("root find /var/log/mysql /var/www2 -delete", False),
+        ("root tar cf /backup/all.tar /var", False),
+        ("root hasys backup /var/www/cluster", False),
+        ("root /opt/loop.sh", False),
+    ],
+)
+def test_job_is_taken_or_listed_as_left(n1: Server, line: str, belongs: bool) -> None:
+    n1.install("certbot", {"/usr/bin/certbot": "#!/usr/bin/python3\n"})
+    n1.write("/opt/outer.sh", '#!/bin/sh\nBASE=/opt\nsh "$BASE/inner.sh"\n')
+    n1.write("/opt/inner.sh", "mariadb-dump shop\n")
+    n1.write("/opt/loop.sh", "#!/bin/sh\n# not /var/www\n/opt/loop.sh\n")
+    n1.write("/etc/crontab", f"0 1 * * * {line}\n")
+    plan = n1.find()
+    assert (len(plan.taken), len(plan.left)) == ((1, 0) if belongs else (0, 1))
+
+
+def test_packages_keep_their_housekeeping_and_their_unused_cron_files(n1: Server) -> None:
+    files = {
+        "/etc/cron.d/poller": "* * * * * root poll\n",
+        "/etc/cron.d/fallback": "* * * * * www-data test -d /run/systemd/system || clean\n",
+        "/etc/cron.d/poller.dpkg-old": "* * * * * root poll\n",
+        "/etc/cron.daily/logs": "#!/bin/sh\ngzip /var/log/shop/*.txt\n",
+        "/etc/logrotate.d/shop": "/var/lib/mysql/absent.log /var/log/shop.log {\n}\n",
+    }
+    n1.install("shop", files)
+    assert (n1.find().names, n1.find().left) == (("/etc/cron.d/poller",), ())
+
+
+def test_jobs_that_no_group_can_have_are_refused(n1: Server) -> None:
+    n1.write("/etc/crontab", "5 3 * * * root run-parts /etc/cron.daily\n")
+    n1.write("/etc/cron.d/long", f"* * * * * www-data echo {'x' * 980}\n")
+    for name, code in (("/etc/crontab", "refused"), ("/etc/cron.d/long", "refused"), ("no.timer", "not_found")):
+        with pytest.raises(Refused, match=pattern(f"jobs.{code}")):
+            n1.find(add=(name,))
+    assert not any(map(is_job_name, ("/etc/cron.d", "/etc/cron.d/../passwd", "/var/spool/cron/crontabs", "-x.timer")))
+
+
+def test_skipped_line_keeps_its_file_from_being_taken_whole(n1: Server) -> None:
+    n1.write("/etc/cron.d/shop", "* * * * * www-data a\n* * * * * www-data b\n")
+    first, second = (job.name for job in n1.files.list_jobs())
+    assert (n1.find().names, n1.find(skip=(first,)).names) == (("/etc/cron.d/shop",), (second,))
+
+
+@pytest.mark.parametrize(
+    "command", ["mysqldump -pS3", "PGPASSWORD='S3 x' psql", "curl https://a:S3@b/", "curl http://b/?k=S3"]
+)
+def test_passwords_are_masked(command: str) -> None:
+    assert "S3" not in mask_secrets(command)
+
+
+def test_gate_follows_the_options_of_cronie(n1: Server) -> None:
+    n1.write("/var/spool/cron/root", "-1~9 * * * mon -n mysqldump x\n")
+    n1.files.take(n1.find().names)
+    assert n1.files.read("/var/spool/cron/root") == f"-1~9 * * * mon -n {GATE}mysqldump x\n"
+
+
+def test_holder_gets_every_file_back_unchanged(n1: Server) -> None:
+    add_each_kind(n1)
+    before = n1.snapshot()
+    for _ in range(2):
+        n1.files.take(n1.find().names)
+    assert [job.text for job in n1.files.list_jobs() if not job.group] == ["run-parts /etc/cron.daily", "c"]
+    assert f"\n5 3 * * * root {GATE}" in n1.files.read("/etc/cron.d/hasys-jobs-shop")
+    n1.files.release(None, is_holder=True)
+    assert n1.snapshot() == before
+    assert "start -- dump.timer" in n1.calls
+
+
+def test_standby_gets_the_jobs_and_keeps_them_off_after_the_release(n1: Server, n2: Server) -> None:
+    add_each_kind(n1)
+    n2.add_timer()
+    n2.write("/etc/cron.daily/shop", "#!/bin/sh\nolder /var/www\n")
+    n1.files.take(n1.find().names)
+    for _ in range(2):
+        install_definitions(n2.files, export_definitions(n1.files))
+    assert n2.files.list_jobs()
+    assert {job.group for job in n2.files.list_jobs()} == {"shop"}
+    assert export_definitions(n2.files) == export_definitions(n1.files)
+    assert n2.quarantined() == ["/etc/cron.daily/shop"]
+    n2.files.release(None, is_holder=False)
+    assert n2.find().names == ("dump.timer",)
+    assert "disable --now -- dump.timer" in n2.calls
+
+
+def test_deleted_jobs_leave_the_standby(n1: Server, n2: Server) -> None:
+    add_each_kind(n2)
+    n2.files.take(n2.find().names)
+    install_definitions(n2.files, export_definitions(n1.files))
+    assert n2.files.list_own_jobs() == []
+    assert "run-parts /etc/cron.daily" in n2.files.read("/etc/crontab")
+    assert "/etc/crontab" in n2.quarantined()
+
+
+def test_shared_crontab_keeps_the_variables_of_both_sides() -> None:
+    def parse(text: str) -> Crontab:
+        return Crontab(text, "root", lambda user: "/root")
+
+    wanted = parse("PATH=/opt/bin\n0 1 * * * dump\nMAILTO=dba\n0 2 * * * check\n").jobs
+    merged = parse('MAILTO=""\nX=1\n0 3 * * * trim\n0 9 * * * dump').with_jobs("shop", wanted)
+    own, *copied, later = parse(f"{merged}0 4 * * * later\n").jobs
+    assert [job.meaning for job in copied] == [job.meaning for job in wanted]
+    assert own.environment == later.environment == {"MAILTO": '""', "X": "1"}
+    assert parse(merged).with_jobs("shop", wanted) == merged
+
+
+def test_files_from_a_package_upgrade_are_gated_again(n1: Server) -> None:
+    add_each_kind(n1)
+    n1.files.take(selection := n1.find().names)
+    n1.write("/etc/cron.d/shop", "@hourly www-data new\n")
+    n1.write("/etc/cron.daily/shop", "#!/bin/sh\nnew\n")
+    n1.files.maintain(selection)
+    assert n1.files.read("/etc/cron.d/shop") == f"@hourly www-data {GATE}new\n"
+    assert n1.files.read("/etc/hasys-jobs/shop/cron.daily/shop") == "#!/bin/sh\nnew\n"
+    assert n1.quarantined() == ["/etc/hasys-jobs/shop/cron.daily/shop"]
+
+
+def test_jobs_move_to_another_group_only_on_request(n1: Server) -> None:
+    add_each_kind(n1)
+    before, other = n1.snapshot(), n1.open("other")
+    other.take(selection := n1.find().names)
+    n1.files.maintain(selection)
+    assert n1.files.list_own_jobs() == []
+    assert n1.find().taken == ()
+    n1.files.take(selection)
+    other.release(None, is_holder=False)
+    n1.files.release(None, is_holder=True)
+    assert n1.snapshot() == before
+
+
+def test_service_of_a_timer_no_longer_starts_at_boot(n1: Server) -> None:
+    n1.add_timer()
+    n1.write("/etc/systemd/system/multi-user.target.wants/dump.service", "")
+    n1.files.take(["dump.timer"])
+    n1.files.release(None, is_holder=True)
+    assert n1.calls.index("disable -- dump.service") < n1.calls.index("enable -- dump.timer dump.service")
+
+
+@pytest.mark.parametrize(
+    ("persistent", "epoch", "reported", "catches_up"),
+    [
+        ("yes", 5, 0, True),
+        ("yes", 7, 5, True),
+        ("yes", 7, 0, False),
+        ("yes", 7, 7, False),
+        ("yes", 9, 5, False),
+        ("no", 5, 5, False),
+    ],
+)
+def test_timer_catches_up_only_if_no_other_node_had_the_group(
+    n1: Server, persistent: str, epoch: int, reported: int, catches_up: bool
+) -> None:
+    n1.add_timer(f"OnCalendar=daily\nPersistent={persistent}")
+    n1.files.take(["dump.timer"])
+    timers.forget_outdated_runs(n1.files, ["dump.timer"], 5, 0)
+    n1.write(stamp := f"{STAMP_PREFIX}dump.timer", "")
+    os.utime(n1.files.path(stamp), (1, 1))
+    timers.forget_outdated_runs(n1.files, ["dump.timer"], epoch, reported)
+    timers.prepare_stamp(n1.files, "dump.timer")
+    assert (n1.files.path(stamp).stat().st_mtime == 1) == catches_up
+
+
+def test_rotation_has_the_defaults_but_not_the_logs_of_the_machine() -> None:
+    config = templates.rotation_config(
+        "shop", "weekly\n/var/log/wtmp {\n monthly\n}\ncreate\ninclude /etc/logrotate.d\nyearly\n"
+    )
+    assert config.partition("\n")[2].split() == ["weekly", "create", "include", "/etc/hasys-jobs/shop/logrotate.d"]
+
+
+def test_resource_starts_last_and_no_longer_ignores_an_added_job() -> None:
+    objects = [
+        pb.Object(delay={"metadata": {"name": name}, "spec": {"after": after}})
+        for name, after in (("a", []), ("b", ["a"]))
+    ]
+    first = build_resource("shop", objects, JobPlan((Job("/etc/crontab:123abc"),), ignored=("x.timer",)))
+    second = build_resource("shop", [*objects, first], JobPlan((Job("x.timer"),)), without=["b"])
+    assert first.scheduled_jobs.spec.after == ["b"]
+    assert second.scheduled_jobs.spec == pb.ScheduledJobsSpec(
+        timers=["x.timer"], crontabs=["/etc/crontab"], after=["a"]
+    )
