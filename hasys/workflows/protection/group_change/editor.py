@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import count
 
 from hasys.api.schema.kinds import Ref, metadata, ref_of, unwrap_resource
+from hasys.api.schema.local_paths import add_local_paths, add_local_units, remove_local_units
 from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, is_pattern, parse_exclusions
 from hasys.model.errors import Refused
@@ -29,6 +30,7 @@ class GroupEditor:
         self.layout = layouts.layout_of(before.values())
         self._before, self._group = before, group
         self._taken = {*reserved, *(ref.name for ref in before if ref.group == group)}
+        self._taken.update(self.spec.module.answers.get(CHANGED_KEY, "").split())
         self._origins = {ref: group for ref in before if ref.group == group}
         """The group from which each member came, or "" for a new one."""
 
@@ -52,7 +54,10 @@ class GroupEditor:
         """Move the members of another group into this one, and delete that group."""
         moved = {ref: obj for ref, obj in self.layout.items() if other == (ref.group or ref.name)}
         theirs, ours = moved[group_ref(other)].group.spec, self.spec
-        self._adopt(layouts.layout_of(moved.values()), {}, other)
+        proofs = [ref for ref, obj in moved.items() if obj.monitor.spec.HasField("proof")]
+        self._adopt(layouts.without(moved, proofs), {}, other)
+        add_local_paths(ours, theirs.local_paths)
+        add_local_units(ours, theirs.local_units)
         ours.needs.extend(name for name in theirs.needs if name not in (self._group, *ours.needs))
         self.layout = layouts.without(self.layout, moved)
         watchers = [ref for ref, obj in self.layout.items() if obj.monitor.spec.group.name == self._group]
@@ -63,10 +68,8 @@ class GroupEditor:
 
     def covers(self, path: str) -> bool:
         """Return whether the path lies in storage of the group, even if it is excluded there."""
-        disks = (spec for o in self.layout.values() for spec in (o.replicated_volume.spec, o.shared_disk.spec))
-        roots = [spec.mount_point for spec in disks if spec.mount_point]
-        roots += (spec.path for spec in layouts.files(self.layout).values())
-        return self._find_parent(path) is not None or any(is_within(path, root) for root in roots)
+        roots = (*layouts.mount_points(self.layout), *(spec.path for spec in layouts.files(self.layout).values()))
+        return any(is_within(path, root) for root in roots)
 
     def include(self, path: str) -> None:
         """Remove the exclusion of a path within a replicated directory. Raises :class:`Refused`."""
@@ -125,6 +128,7 @@ class GroupEditor:
             # A service may listen on the group's address, or reach a merged service at that service's address.
             if other.kind in ("PostgreSQL", "VirtualIP") and ref.kind != "PostgreSQL":
                 self._start_after(ref, other)
+        remove_local_units(self.spec, units)
         self._record_for_module()
         return self.layout
 

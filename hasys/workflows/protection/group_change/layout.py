@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import TypeAlias
 
 from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of, unwrap, unwrap_resource
+from hasys.api.schema.resource_claims import mount_point_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -58,6 +59,11 @@ def node_names(layout: Layout) -> list[str]:
 
 def directories(layout: Layout) -> dict[Ref, pb.ReplicatedDirectorySpec]:
     return {ref: obj.replicated_directory.spec for ref, obj in layout.items() if obj.HasField("replicated_directory")}
+
+
+def mount_points(layout: Layout) -> list[str]:
+    """Return the paths of the replicated directories, the volumes and the shared disks."""
+    return sorted(filter(None, map(mount_point_of, filter(None, map(unwrap_resource, layout.values())))))
 
 
 def files(layout: Layout) -> dict[Ref, pb.ConfigFileSpec]:
