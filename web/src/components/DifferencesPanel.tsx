@@ -1,14 +1,18 @@
 import { Button, TextInput } from '@mantine/core'
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
+import { Link } from 'wouter'
 import { rpc } from '../api/client'
 import { Differences, type DifferenceView, type GroupView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
+import { addPartsPath } from '../state/url'
 import classes from './DifferencesPanel.module.css'
 import { Health } from './Health'
 import { Panel } from './Panel'
 
 const REFRESH_MILLISECONDS = 10_000
+/** For each kind of difference that names something outside the group, the field of the form that adds it. */
+const PART_FIELDS: Record<string, string> = { data: 'path', service: 'unit', 'unprotected-job': 'unit' }
 
 interface DifferencesPanelProps {
   cluster: string
@@ -81,6 +85,8 @@ function DifferenceRow({ cluster, group, item, allowed }: DifferenceRowProps) {
       return queryClient.invalidateQueries({ queryKey: ['differences', cluster, group] })
     },
   })
+  const [kind = '', name = ''] = item.key.split(/:(.*)/s)
+  const field = PART_FIELDS[kind]
   const severity = item.accepted ? 'Accepted' : item.severity === 'Breaking' ? 'Breaking' : 'Notable'
   const condition = ({ Accepted: 'well', Breaking: 'failed', Notable: 'degraded' } as const)[severity]
   return (
@@ -125,7 +131,22 @@ function DifferenceRow({ cluster, group, item, allowed }: DifferenceRowProps) {
           </Button>
         </form>
       )}
-      {allowed && !reviewed && (
+      {allowed && !reviewed && field && (
+        <div className="row">
+          <Button component={Link} size="compact-sm" href={addPartsPath(cluster, group, { [field]: name })}>
+            {t('protect.addReported')}
+          </Button>
+          <Button
+            component={Link}
+            size="compact-sm"
+            variant="default"
+            href={addPartsPath(cluster, group, { skip: name })}
+          >
+            {t('protect.ignoreReported')}
+          </Button>
+        </div>
+      )}
+      {allowed && !reviewed && (!field || item.accepted) && (
         <Button
           size="compact-sm"
           variant="default"

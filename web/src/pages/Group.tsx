@@ -40,7 +40,7 @@ import { insertByTime, useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
 import { needsRecovery } from '../state/recovery'
 import { type Cluster, isUnreachable } from '../state/snapshot'
-import { flowPath, groupSettingsPath } from '../state/url'
+import { addPartsPath, flowPath, groupSettingsPath } from '../state/url'
 
 export default function GroupPage({ cluster: id, group: name }: { cluster: string; group: string }) {
   const snapshot = useSnapshot()
@@ -141,9 +141,16 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       <Panel
         title={t('group.flow')}
         aside={
-          <Link href={flowPath(cluster.id, view.name)} className="link small">
-            {t('flow.open')}
-          </Link>
+          <div className="row wrap">
+            {view.mode !== 'Farm' && permissions.operate && (
+              <Link href={addPartsPath(cluster.id, view.name)} className="link small">
+                {t('protect.addParts')}
+              </Link>
+            )}
+            <Link href={flowPath(cluster.id, view.name)} className="link small">
+              {t('flow.open')}
+            </Link>
+          </div>
         }
       >
         <ResourceFlow view={view} resources={stored?.resources ?? []} events={events} />

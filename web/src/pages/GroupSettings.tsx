@@ -16,6 +16,7 @@ import { displayName } from '../state/displayName'
 import { useCluster } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
 import { flowPath, groupPath } from '../state/url'
+import { AddParts } from './settings/AddParts'
 import { ModuleSettings } from './settings/ModuleSettings'
 import { MonitorSettings } from './settings/MonitorSettings'
 import { RemoveGroup } from './settings/RemoveGroup'
@@ -77,6 +78,10 @@ export default function GroupSettings({ cluster: id, group: name }: { cluster: s
         name: 'drills',
         fields: /^Group spec\.drill/,
         render: (faults) => renderSection('tab_drills', faults, { path: 'spec', fields: ['drill'] }),
+      },
+      !isFarm && {
+        name: 'parts',
+        render: () => <AddParts cluster={cluster} draft={draft} group={manifest} />,
       },
       !!manifest.spec.module?.name && {
         name: 'module',

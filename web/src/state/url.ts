@@ -33,6 +33,9 @@ export const recoveryPath = (cluster: string) => `${clusterPath(cluster)}/recove
 export const groupPath = (cluster: string, group: string) => `${clusterPath(cluster)}/groups/${encode(group)}`
 export const nodePath = (cluster: string, node: string) => `${clusterPath(cluster)}/nodes/${encode(node)}`
 export const groupSettingsPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/settings`
+/** Return the path of the form that adds parts to a group. `values` fills in its fields `unit`, `path` and `skip`. */
+export const addPartsPath = (cluster: string, group: string, values: Record<string, string> = {}) =>
+  `${groupSettingsPath(cluster, group)}?${new URLSearchParams({ tab: 'parts', ...values })}`
 export const flowPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/flow`
 
 /**

@@ -11,7 +11,7 @@ import { usePermissions } from '../../state/permissions'
 import type { Cluster } from '../../state/snapshot'
 import { type TaskSpec, useTasks } from '../../state/tasks'
 import classes from './Proposal.module.css'
-import { describeProposal, type Proposal } from './proposal'
+import { listTopics, type Proposal } from './proposal'
 
 interface ProposalStepsProps {
   cluster: Cluster
@@ -82,7 +82,7 @@ export function ProposalSteps({
         <Panel title={t('proposal.title')}>
           <div className="stack">
             {active === undefined ? (
-              <NewGroup proposal={proposal} />
+              <Topics proposal={proposal} />
             ) : (
               <Upgrade proposal={proposal} active={active} />
             )}
@@ -141,9 +141,9 @@ function Notes({ lines }: { lines: readonly string[] }) {
   )
 }
 
-function NewGroup({ proposal }: { proposal: Proposal }) {
+function Topics({ proposal }: { proposal: Proposal }) {
   const { t } = useI18n()
-  const topics = Object.entries(describeProposal(proposal, t)).filter(([, lines]) => lines.length > 0)
+  const topics = listTopics(proposal, t)
   return (
     <dl className={classes.topics}>
       {topics.map(([topic, lines]) => (

@@ -19,6 +19,7 @@ import {
   useModules,
 } from './ModuleQuestions'
 import { getGroupNodes, SourceNodeField, StandbyNodesField } from './NodeFields'
+import { NO_PROOF_CHOICE, ProofFields, toProofOptions } from './ProofFields'
 import classes from './Proposal.module.css'
 import { ProposalSteps } from './ProposalSteps'
 import type { Proposal } from './proposal'
@@ -31,7 +32,37 @@ interface RunningService {
   ports: string[]
 }
 
-/** Let the user pick a service that runs on a node, and protect it with `hasys protect`. */
+/** Something that the user can protect: an application, or a service together with the units that it needs. */
+interface Choice {
+  label: string
+  /** The proposed name of the group. */
+  name: string
+  units: string[]
+  details: string[]
+}
+
+interface Listing {
+  services: RunningService[]
+  applications?: { name: string; units: string[]; ports: string[] }[]
+}
+
+const toChoice = (unit: string, details: string[] = []): Choice => ({
+  label: unit,
+  name: unit.replace(/\.service$/, ''),
+  units: [unit],
+  details,
+})
+
+/** Return the applications of several units, followed by each service. */
+function listChoices({ services, applications = [] }: Listing): Choice[] {
+  const stacks = applications.filter(({ units }) => units.length > 1)
+  return [
+    ...stacks.map(({ name, units, ports }) => ({ label: units.join(', '), name, units, details: ports })),
+    ...services.map(({ unit, description, ports }) => toChoice(unit, [description, ...ports])),
+  ]
+}
+
+/** Let the user pick an application or a service that runs on a node, and protect it with `hasys protect`. */
 export function ProtectForm({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const tasks = useTasks(cluster.id)
@@ -39,12 +70,13 @@ export function ProtectForm({ cluster }: { cluster: Cluster }) {
   const [source, setSource] = useState('')
   const [unit, setUnit] = useState('')
   const listing = useMutation({
-    mutationFn: async (node: string): Promise<RunningService[] | undefined> => {
+    mutationFn: async (node: string): Promise<Choice[] | undefined> => {
       const title = t('protect.listTask', { node })
       const task = await tasks.query({ node, title, arguments: ['protect', '--list', '--output=json'] })
-      return task.state === 'Succeeded' ? JSON.parse(task.output).services : undefined
+      return task.state === 'Succeeded' ? listChoices(JSON.parse(task.output)) : undefined
     },
   })
+  const choice = listing.data?.find(({ label }) => label === unit) ?? toChoice(unit)
   const selectSource = (node: string) => {
     setSource(node)
     setUnit('')
@@ -67,13 +99,8 @@ export function ProtectForm({ cluster }: { cluster: Cluster }) {
           {!!listing.data?.length && (
             <Radio.Group label={t('protect.services', { node: source })} value={unit} onChange={setUnit}>
               <div className={classes.services}>
-                {listing.data.map((service) => (
-                  <Radio
-                    key={service.unit}
-                    value={service.unit}
-                    label={service.unit}
-                    description={[service.description, ...service.ports].join(' · ')}
-                  />
+                {listing.data.map(({ label, details }) => (
+                  <Radio key={label} value={label} label={label} description={details.join(' · ')} />
                 ))}
               </div>
             </Radio.Group>
@@ -95,12 +122,13 @@ export function ProtectForm({ cluster }: { cluster: Cluster }) {
           )}
         </div>
       </Panel>
-      {unit && <Protection key={source} {...{ cluster, source, unit }} />}
+      {unit && <Protection key={source} {...{ cluster, source, choice }} />}
     </div>
   )
 }
 
 interface Adjustments {
+  extraUnits: string[]
   added: string[]
   skipped: string[]
   answers: Answers
@@ -110,26 +138,32 @@ interface Adjustments {
 /** The parameters of a module that the form has already asked for. */
 const GIVEN_PARAMETERS = ['address', 'unit']
 
-function Protection({ cluster, source, unit }: { cluster: Cluster; source: string; unit: string }) {
+function Protection({ cluster, source, choice }: { cluster: Cluster; source: string; choice: Choice }) {
+  const unit = choice.label
   const { t } = useI18n()
   const [, navigate] = useLocation()
-  const names = useGroupNames(cluster, unit.replace(/\.service$/, ''))
+  const names = useGroupNames(cluster, choice.name)
+  const [proof, setProof] = useState(NO_PROOF_CHOICE)
+  /** The units and jobs of the last proposal, which the user can leave out. */
+  const [found, setFound] = useState<string[]>([])
   const [address, setAddress] = useState('')
   const [siteAddresses, setSiteAddresses] = useState<SiteAddresses>({})
   const [excluded, setExcluded] = useState<string[]>([])
   const [adjustments, setAdjustments] = useState<Adjustments>({
+    extraUnits: [],
     added: [],
     skipped: [],
     answers: {},
     isForced: false,
   })
   const adjust = (change: Partial<Adjustments>) => setAdjustments({ ...adjustments, ...change })
-  const { added, skipped, answers, isForced } = adjustments
+  const { extraUnits, added, skipped, answers, isForced } = adjustments
   /** The first proposal for the service that has a module, whose parameters are the detected ones. */
   const [detected, setDetected] = useState<{ unit: string; module: string; parameters: Answers }>()
-  const usesModule = detected?.unit === unit && !added.length && !skipped.length
+  const usesModule = detected?.unit === unit && !extraUnits.length && !added.length && !skipped.length
   const module = useModules().find(({ name }) => usesModule && name === detected.module)
-  const handleProposal = ({ objects, parameters }: Proposal) => {
+  const handleProposal = ({ objects, parameters, units = [], jobs = [] }: Proposal) => {
+    setFound([...units, ...jobs].map((part) => part.name))
     const name = objects.find(({ kind }) => kind === 'Group')?.spec.module?.name
     if (!name || detected?.unit === unit) return
     setDetected({ unit, module: name, parameters })
@@ -138,13 +172,19 @@ function Protection({ cluster, source, unit }: { cluster: Cluster; source: strin
   const nodes = getGroupNodes(cluster, source, excluded)
   const owner = findAddressOwner(cluster, address, [names.name])
   const taskArguments = [
-    ...['protect', unit, ...names.options],
+    ...[
+      'protect',
+      ...choice.units.filter((name) => !skipped.includes(name)),
+      ...extraUnits,
+      ...names.options,
+    ],
     ...(address ? [`--address=${address}`] : []),
     ...toSiteOptions(cluster, nodes, siteAddresses),
     ...nodes.map((node) => `--node=${node}`),
     ...added.map((path) => `--path=${path}`),
     ...skipped.map((path) => `--skip=${path}`),
     ...(module && detected ? toSetOptions(module, detected.parameters, answers) : []),
+    ...toProofOptions(proof),
     ...(isForced ? ['--force'] : []),
   ]
   const values = { ...detected?.parameters, ...answers }
@@ -173,6 +213,13 @@ function Protection({ cluster, source, unit }: { cluster: Cluster; source: strin
             <summary>{t('protect.adjust')}</summary>
             <div className={fieldClasses.fields}>
               <TagsInput
+                label={t('protect.part_unit')}
+                description={t('protect.partHint_unit')}
+                value={extraUnits}
+                onChange={(next) => adjust({ extraUnits: next })}
+                acceptValueOnBlur
+              />
+              <TagsInput
                 label={t('protect.added')}
                 description={t('protect.addedHint')}
                 placeholder="/srv/uploads"
@@ -183,6 +230,7 @@ function Protection({ cluster, source, unit }: { cluster: Cluster; source: strin
               <TagsInput
                 label={t('protect.skipped')}
                 description={t('protect.skippedHint')}
+                data={found}
                 value={skipped}
                 onChange={(next) => adjust({ skipped: next })}
                 acceptValueOnBlur
@@ -196,6 +244,7 @@ function Protection({ cluster, source, unit }: { cluster: Cluster; source: strin
                   onAnswer={(name, answer) => adjust({ answers: { ...answers, [name]: answer } })}
                 />
               )}
+              <ProofFields choice={proof} onChange={setProof} />
               <Switch
                 label={t('protect.force')}
                 description={t('protect.forceHint')}
@@ -212,7 +261,7 @@ function Protection({ cluster, source, unit }: { cluster: Cluster; source: strin
         isComplete={names.isValid && !owner}
         buildTask={async () => ({
           node: source,
-          title: t('protect.task', { unit, node: source }),
+          title: t('protect.task', { unit: choice.units.length > 1 ? choice.name : unit, node: source }),
           arguments: taskArguments,
         })}
         action={t('protect.start')}

@@ -12,6 +12,13 @@ export interface Proposal {
   readonly changes: readonly { action: string; before: Manifest | null; after: Manifest | null }[]
   /** For an upgrade: the node on which the group restarts, if it does. */
   readonly restartOn: string
+  // Nodes with an earlier version omit the following five fields.
+  readonly units?: readonly { name: string; reason: string }[]
+  readonly jobs?: readonly { name: string; description: string }[]
+  readonly standbySteps?: Readonly<Record<string, readonly string[]>>
+  readonly proof?: string
+  /** For the change of an existing group: what it does. */
+  readonly effects?: readonly string[]
   readonly warnings: readonly string[]
   readonly obstacles: readonly string[]
   /** For each node, the shell commands that remove some of the obstacles. */
@@ -19,6 +26,22 @@ export interface Proposal {
 }
 
 export type Topic = 'nodes' | 'clients' | 'data' | 'existingData' | 'checks' | 'interruption'
+
+/** Return the topics of a new or changed group that have any lines, in the order in which they are shown. */
+export function listTopics(proposal: Proposal, t: TFunction): [string, readonly string[]][] {
+  const { units = [], jobs = [], standbySteps = {}, proof, effects = [] } = proposal
+  const explain = (name: string, detail: string) => (detail ? `${name}: ${detail}` : name)
+  const topics = {
+    units: units.map(({ name, reason }) => explain(name, reason)),
+    jobs: jobs.map(({ name, description }) => explain(name, description)),
+    ...(effects.length ? { effects } : describeProposal(proposal, t)),
+    standby: Object.entries(standbySteps).flatMap(([node, steps]) =>
+      steps.map((step) => explain(node, step)),
+    ),
+    proof: proof ? [proof] : [],
+  }
+  return Object.entries(topics).filter(([, lines]) => lines.length > 0)
+}
 
 /** Return the sentences that describe a new group, by topic. The first node has the data. */
 export function describeProposal({ objects, ports }: Proposal, t: TFunction): Record<Topic, string[]> {
