@@ -9,7 +9,8 @@ from dataclasses import dataclass
 class FileStamp:
     """A file on one node."""
 
-    path: str
+    path_digest: str
+    """The reply enters the history, and the name of a file can be a secret, as that of a session is."""
     size: int
     modified: int
     """Seconds since the epoch."""

@@ -21,7 +21,7 @@ from hasys.cli import cluster_connection
 from hasys.cli.main import app
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
-from hasys.model.service_protection import Prerequisites, ServiceProfile
+from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.membership.members import evacuate_and_remove
 from hasys.workflows.tracking import Superseded, track_command
@@ -32,6 +32,9 @@ ADDRESS = "192.0.2.100/24"
 INSTALL = f"module install mariadb --group db --node n1 --node n2 --set address={ADDRESS} --set check-address=no --yes"
 PROTECT = f"protect mariadb --group db --node n2 --address {ADDRESS} --yes"
 PROTECT_MANAGER = f"manager protect --group db --node n2 --address {ADDRESS} --yes"
+ADD = "protect worker --group db --yes"
+MERGE = "protect --group shop --merge db --yes"
+TWO_GROUPS = (f"{PROTECT} --no-module", "apply shop.yaml --wait")
 UPGRADE_DATABASE = "postgresql upgrade db --to 17 --yes"
 RESTORE_DATABASE = "postgresql restore db --name 'before the import' --yes"
 CREATE_VOLUME = "volume create data -g db --size 1G --mount /srv/data"
@@ -56,6 +59,11 @@ SCENARIOS = {
     "protect: rollback": Scenario(f"{PROTECT} --no-module", starts_fail=True),
     "protect: module": Scenario(f"{PROTECT} --set config=local --set check-address=no"),
     "unprotect": Scenario("unprotect db --yes", (f"{PROTECT} --no-module",)),
+    "protect: add a unit": Scenario(ADD, (SERVICE,)),
+    "protect: add a unit and a path": Scenario(f"{ADD} --path client", TWO_GROUPS[:1]),
+    "protect: merge": Scenario(MERGE, TWO_GROUPS),
+    "protect: merge a database": Scenario(MERGE, (DATABASE, TWO_GROUPS[1])),
+    "unprotect: parts": Scenario("unprotect db --unit worker --path /var/lib/mysql --yes", (TWO_GROUPS[0], ADD)),
     "manager protect": Scenario(PROTECT_MANAGER),
     "manager unprotect": Scenario("manager unprotect --yes", (PROTECT_MANAGER,)),
     "apply": Scenario("apply --prune moved.yaml", (SERVICE,)),
@@ -136,6 +144,10 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def profile(unit: str) -> ServiceProfile:
         return ServiceProfile(unit, Prerequisites("n1", unit), data_directories=("/var/lib/mysql",))
 
+    def inspect_parts(names: list[str], paths: list[str], *_: object) -> ServiceProfile:
+        parts = tuple(UnitProfile(f"{name}.service") for name in names)
+        return ServiceProfile("", Prerequisites("n1", ""), data_directories=("/srv/queue",) * len(paths), parts=parts)
+
     async def find_yielding_site(*_: object) -> tuple[tuple[str, ...], api.StatusResponse]:
         return (), await cluster_connection.connect().status()
 
@@ -146,6 +158,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "database": [pair, address, document("PostgreSQL", "pg", "db", cluster="15/main", backup=backup)],
         "sites": [group("db", "n1", "n2", "dr"), address],
         "second": [group("web", "n1", "n2", "dr")],
+        "shop": [group("shop", "n1", "n2"), document("ReplicatedDirectory", "files", "shop", path="/var/www")],
         "moved": [pair, group("new", "n1", "n2"), document("VirtualIP", "ip", "new", address=ADDRESS)],
         "client": [],
     }
@@ -160,6 +173,9 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "module.parameters.detect_value": lambda *_: "",
         "protect.protect._inspect": lambda *_, **__: (profile("mariadb.service"), ["n1", "n2"]),
         "protect.protect.list_local_addresses": list,
+        "protect.addition.local_node_name": lambda: "n1",
+        "protect.addition.new_parts.inspect": inspect_parts,
+        "protect.addition.new_parts.find_uses": lambda units: {},
         "manager_protection.list_local_addresses": list,
         "manager_protection.local_node_name": lambda: "n1",
         "manager_protection.load_protection": lambda: None,
@@ -184,6 +200,7 @@ def prepared(scenario: Scenario) -> Iterator[SimulatedCluster]:
     Path("client/rolling.json").unlink(missing_ok=True)
     with simulated_cluster() as cluster:
         cluster.nodes.servers["n1"].is_enabled = cluster.nodes.servers["n1"].is_active = not scenario.setup
+        cluster.nodes.servers["n1"].runs_worker = True
         for command in scenario.setup:
             cluster.must_run(*shlex.split(command))
         cluster.nodes.starts_fail = scenario.starts_fail
@@ -199,6 +216,14 @@ def is_served(cluster: SimulatedCluster) -> bool:
     assert not (units and cluster.nodes.is_on_volume), "the service runs on data that was already copied"
     is_in_group = bool(addresses) and not cluster.nodes.starts_fail
     return is_in_group or any(server.is_enabled for server in units) or cluster.engine.has_yielded
+
+
+def is_settled(cluster: SimulatedCluster) -> bool:
+    """Return whether the second service runs exactly once, and no group is left with manual failover."""
+    units = [obj.systemd_unit for obj in cluster.machine.list("SystemdUnit")]
+    workers = [unit.status.state == "Running" for unit in units if unit.spec.unit == "worker.service"]
+    workers += (server.runs_worker for server in cluster.nodes.servers.values())
+    return sum(workers) == 1 and not any(obj.group.spec.failover.mode for obj in cluster.machine.list("Group"))
 
 
 def unfinished_commands(cluster: SimulatedCluster) -> list[dict[str, Any]]:
@@ -235,7 +260,11 @@ def list_cases() -> Iterator[Any]:
     """Yield each scenario with each fault. Those that mostly repeat the steps of another case are deep."""
     for name in SCENARIOS:
         for fault in ("hangup", "SIGKILL", "power loss"):
-            is_repetition = name.startswith("protect:") or (name, fault) == ("manager protect", "hangup")
+            is_repetition = name.startswith(("protect:", "unprotect:")) or (name, fault) == (
+                "manager protect",
+                "hangup",
+            )
+            is_repetition &= (name, fault) != ("protect: merge", "SIGKILL")
             is_deep = is_repetition or (fault == "power loss" and name not in ("module install", "postgresql restore"))
             yield pytest.param(name, fault, marks=[pytest.mark.deep] if is_deep else [])
 
@@ -259,6 +288,7 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
                     run_remedy(cluster, record)
                     assert unfinished_commands(cluster) == []
                 assert is_served(cluster), cluster.must_run("status")
+                assert is_settled(cluster)
                 assert cluster.nodes.restores <= 1
             except AssertionError as error:
                 error.add_note(f"{fault} after step {step}:\n{request}\n{process.terminal.getvalue()}")

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import stat
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import chain, islice
+from itertools import islice, takewhile
 from pathlib import Path
 
 from hasys.api.schema.node_steps import group_change_steps
@@ -26,6 +27,7 @@ from hasys.model.service_protection import Findings
 from hasys.node.protection import processes
 from hasys.node.protection.handback import is_database_managed, wait_for_release
 from hasys.node.protection.programs import show_unit
+from hasys.resources.application.cgroup import GROUPS_DIR, REPLICAS_DIR
 from hasys.util.files import read_or_empty
 
 MAX_SCANNED_FILES = 100_000
@@ -70,8 +72,8 @@ def _check(path: str, request: PathCheck) -> Iterator[str]:
 
 def _will_stop(pid: int, request: PathCheck) -> bool:
     lines = read_or_empty(Path(f"/proc/{pid}/cgroup")).decode(errors="replace").splitlines()
-    names = {name for line in lines for name in line.split("/")[1:]}
-    return not lines or not names.isdisjoint((*request.units, *request.groups))
+    own = (f"{parent}/{group}" for parent in (GROUPS_DIR, REPLICAS_DIR) for group in request.groups)
+    return not lines or any(f"/{name}/" in f"{line}/" for name in (*request.units, *own) for line in lines)
 
 
 def _check_space(request: PathCheck) -> Iterator[str]:
@@ -89,40 +91,43 @@ def _check_space(request: PathCheck) -> Iterator[str]:
         )
 
 
-def measure(directories: Iterable[str]) -> int:
+def measure(directories: Iterable[str], skipped: Collection[str] = ()) -> int:
     """Return a lower bound of the bytes that the directories occupy."""
-    found = (info for directory in directories for _, info in _scan(directory))
+    found = (info for directory in directories for _, info in _scan(directory, skipped))
     return sum({(info.st_dev, info.st_ino): info.st_blocks * 512 for info in found}.values())
 
 
 def sample_files(path: str, skipped: list[str]) -> list[FileStamp]:
     """Return the newest files at or below a path, and a selection of the older ones."""
-    stamps = [FileStamp(file, info.st_size, int(info.st_mtime)) for file, info in _scan(path, skipped)]
-    stamps.sort(key=lambda stamp: (-stamp.modified, stamp.path))
+    stamps = [FileStamp(_digest(file), info.st_size, int(info.st_mtime)) for file, info in _scan(path, skipped)]
+    stamps.sort(key=lambda stamp: (-stamp.modified, stamp.path_digest))
     return stamps[:SAMPLE_SIZE] + stamps[SAMPLE_SIZE :: len(stamps) // SAMPLE_SIZE + 1]
 
 
-def find_lacking(stamps: Iterable[FileStamp]) -> list[str]:
-    """Return those of another node's files that are missing here, or that the other node has changed later."""
+def count_lacking(path: str, stamps: Iterable[FileStamp]) -> int:
+    """Return how many of another node's files are missing here, or were changed later on that node."""
+    lacking = {stamp.path_digest: stamp.modified for stamp in stamps}
+    for file in takewhile(lambda _: lacking, _walk(path)):
+        with suppress(OSError):
+            if (digest := _digest(file)) in lacking and lacking[digest] <= os.lstat(file).st_mtime:
+                del lacking[digest]
+    return len(lacking)
 
-    def is_lacking(stamp: FileStamp) -> bool:
-        try:
-            return stamp.modified > os.lstat(stamp.path).st_mtime
-        except OSError:
-            return True
 
-    return [stamp.path for stamp in stamps if is_lacking(stamp)]
+def _digest(path: str) -> str:
+    return hashlib.sha256(os.fsencode(path)).hexdigest()[:16]
+
+
+def _walk(path: str, skipped: Collection[str] = ()) -> Iterator[str]:
+    yield path
+    for parent, directories, names in os.walk(path):
+        directories[:] = [name for name in directories if name != METADATA_DIR and f"{parent}/{name}" not in skipped]
+        yield from (f"{parent}/{name}" for name in names)
 
 
 def _scan(path: str, skipped: Collection[str] = ()) -> Iterator[tuple[str, os.stat_result]]:
     """Yield a bounded number of the regular files at or below a path."""
-
-    def walk() -> Iterator[str]:
-        for parent, directories, names in os.walk(path):
-            directories[:] = [d for d in directories if d != METADATA_DIR and f"{parent}/{d}" not in skipped]
-            yield from (f"{parent}/{name}" for name in names)
-
-    for file in islice(chain([path], walk()), MAX_SCANNED_FILES):
+    for file in islice(_walk(path, skipped), MAX_SCANNED_FILES):
         with suppress(OSError):
             if file not in skipped and stat.S_ISREG((info := os.lstat(file)).st_mode):
                 yield file, info

@@ -127,7 +127,13 @@ async def check_not_protected(cluster: Client, unit: str, group: str = "", datab
             )
         )
     if any(obj.group.metadata.name == group for obj in (await cluster.list("Group")).objects):
-        raise Refused(msg("protect.group_exists", "group {group} already exists; choose another --group", group=group))
+        raise Refused(
+            msg(
+                "protect.group_exists",
+                "group {group} already exists; choose another --group, or omit --address and --node to add to it",
+                group=group,
+            )
+        )
 
 
 async def check_other_nodes(cluster: Client, nodes: Sequence[str], needed: Prerequisites) -> Findings:

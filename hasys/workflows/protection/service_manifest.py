@@ -68,19 +68,34 @@ def render_manifest(
     both_may_write: bool = False,
 ) -> str:
     """Return the manifest. The first of the ``nodes`` has the service's data."""
-    group_spec = {
-        "nodes": [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)],
-        "failover": {"stopTimeout": f"{_group_stop_seconds(profile)}s"},
-    }
     members = [*_storage(profile, group, nodes[0], both_may_write)]
     if addresses is not None:
         members += _network(profile, group, nodes, addresses)
-    members += [*(_application if profile.parts else _lone_service)(profile, group, members)]
+    if profile.parts:
+        members += [*_application(profile, group, members, addresses is not None)]
+    else:
+        members += [*_lone_service(profile, group, members)]
     if any(kind == "Command" for kind, _, _ in members) and addresses is not None:
         # hasys restores a virtual IP that was removed, but the routes were removed with it.
         command = ["sh", "-c", _CHECK_ROUTES, str(addresses.address.ip), _routing_table(addresses)]
         spec = {"script": {"command": command}, "action": "Restart", "restart": {"resource": f"{group}-replies"}}
         members.append(("Monitor", f"{group}-routes", spec))
+    return _dump(profile, group, nodes, members)
+
+
+def render_parts(
+    profile: ServiceProfile, group: str, source: str, *, has_address: bool, both_may_write: bool = False
+) -> str:
+    """Return a manifest with the paths and units that an existing group gains from the node ``source``."""
+    members = [*_storage(profile, group, source, both_may_write)]
+    return _dump(profile, group, [source], [*members, *_application(profile, group, members, has_address)])
+
+
+def _dump(profile: ServiceProfile, group: str, nodes: Sequence[str], members: Sequence[_Member]) -> str:
+    group_spec = {
+        "nodes": [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)],
+        "failover": {"stopTimeout": f"{_group_stop_seconds(profile)}s"},
+    }
     documents = [
         {"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": group}, "spec": group_spec},
         *(
@@ -116,10 +131,11 @@ def _lone_service(profile: ServiceProfile, group: str, earlier: Sequence[_Member
         yield "Monitor", f"{group}-answers", check | _restart_action(f"{group}-service")
 
 
-def _application(profile: ServiceProfile, group: str, earlier: Sequence[_Member]) -> Iterator[_Member]:
+def _application(
+    profile: ServiceProfile, group: str, earlier: Sequence[_Member], has_address: bool
+) -> Iterator[_Member]:
     """Yield the units and their monitors. Each unit waits for all files, because the units share them."""
     taken = {f"{group}-routes", *(name for _, name, _ in earlier)}
-    has_address = any(kind == "VirtualIP" for kind, _, _ in earlier)
     names: dict[str, str] = {}
     for part in profile.parts:
         name = names[part.unit] = _claim_name(f"{group}-{default_group_name(part.unit)}", taken)

@@ -22,7 +22,7 @@ STOP_SECONDS = 2.0
 BOOT_SECONDS = 5.0
 _QUERY = re.compile(
     r"^(test|stat) |command -v|is-active|is-enabled|ip neigh|grep -rn|\.service (bind|networking)$"
-    r"|^hasys node \w+ (check|load|used|state|sockets|manager-check)\b| upgrade check"
+    r"|^hasys node \w+ (check|sample-files|load|used|state|sockets|manager-check)\b| upgrade check"
 )
 
 
@@ -36,6 +36,8 @@ class Server:
 
     is_enabled: bool = False
     is_active: bool = False
+    runs_worker: bool = False
+    """Whether systemd runs a second service, worker.service."""
     handback: Any = None
     restore: str = ""
     """The last step of a restore that was carried out."""
@@ -53,6 +55,7 @@ class SimulatedNodes:
         self.holders: dict[str, tuple[str, int]] = {}
         """The node and the epoch of each running group."""
         self.starts_fail = False
+        self.failing_units: set[str] = set()
         self.restores = 0
         self.is_on_volume = False
         self._machine, self._engine, self._changed = machine, engine, asyncio.Event()
@@ -125,7 +128,8 @@ class SimulatedNodes:
             with self.editing(ref_of(obj)) as status:
                 if holder := wanted or held:
                     (status.node, status.epoch), status.observed_generation = holder, resource.metadata.generation
-                    state = "Failed" if self.starts_fail and obj.HasField("systemd_unit") else "Running"
+                    fails = self.starts_fail or obj.systemd_unit.spec.unit in self.failing_units
+                    state = "Failed" if fails and obj.HasField("systemd_unit") else "Running"
                     status.message = f"attempt {assignment.attempt}" if state == "Failed" and wanted else ""
                     status.gone = resource.metadata.HasField("deleting")
                     status.state = state if wanted and not status.gone else "Stopped"
@@ -165,7 +169,10 @@ class SimulatedNodes:
     async def _execute(self, name: str, spec: pb.OperationSpec) -> None:
         server, line = self.servers[spec.node], " ".join(spec.command)
         result = pb.RunResult(outcome="exited", exited=True)
-        if "disable --now" in line or "service take-over" in line:
+        if "worker.service" in line and "service take-over" in line:
+            await asyncio.sleep(STOP_SECONDS)
+            server.runs_worker = False
+        elif "disable --now" in line or "service take-over" in line:
             server.is_enabled = False
             await asyncio.sleep(STOP_SECONDS)
             server.is_active = False
@@ -192,6 +199,8 @@ class SimulatedNodes:
                 server.handback = json.loads(argument) if step == "save" else None
             case ["node", "service", "load", _]:
                 reply = server.handback
+            case ["node", "service", "hand-back", argument] if "worker.service" in argument:
+                server.runs_worker = json.loads(argument)["holder"] == node
             case ["node", "service", "hand-back", argument] if json.loads(argument)["holder"] == node:
                 server.is_active, server.is_enabled = True, json.loads(argument)["enable"]
             case ["node", "volume", "check", _]:
@@ -220,9 +229,9 @@ class SimulatedNodes:
 
 
 _REPLIES: dict[str, object] = {
-    **{f"service {step}": {"is": "Findings"} for step in ("check", "manager-check", "hand-back")},
+    **{f"service {step}": {"is": "Findings"} for step in ("check", "check-paths", "manager-check", "hand-back")},
     **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
-    "service sockets": [],
+    **{f"service {step}": [] for step in ("sockets", "sample-files", "check-writes")},
     "volume used": {"bytes": 1},
     "volume stage": True,
     "volume state": {"role": "Primary", "disk": "UpToDate", "size": 1, "peers": []},

@@ -15,7 +15,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_o
 from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
-from hasys.cli.commands.protect import flow, proposal, selection
+from hasys.cli.commands.protect import addition, flow, proposal, selection
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import translate
@@ -52,7 +52,12 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
 )
 @click.option("--address", default="", metavar="ADDRESS", help="Unused address for the clients, such as 192.0.2.120.")
 @site_address_option
-@click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the name of the service.")
+@click.option(
+    "--group",
+    default="",
+    metavar="NAME",
+    help="Name of the new group, or an existing group to add to. Default: the name of the service.",
+)
 @display_name_option
 @click.option(
     "--node", "nodes", multiple=True, metavar="NODE",
@@ -69,6 +74,9 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
 @click.option(
     "--set", "settings", multiple=True, metavar="NAME=ANSWER", help="Set a parameter of the module. Can be repeated."
 )
+@click.option(
+    "--merge", "merged", multiple=True, metavar="GROUP", help="Merge this group into --group. Can be repeated."
+)
 @click.option("--no-module", is_flag=True, help="Build the group from the inspection even if a module fits.")
 @click.option("--force", is_flag=True, help="Continue although the inspection has found obstacles.")
 @click.option("--dry-run", is_flag=True, help="Inspect, check and show the proposal, without changing anything.")
@@ -84,6 +92,7 @@ def protect(
     unit: Sequence[str], list_only: bool, address: str, elsewhere: Sequence[str], group: str, display_name: str,
     nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
     force: bool, dry_run: bool, out: Path | None, yes: bool, output: str, expect: str, timeout: float,
+    merged: Sequence[str],
 ) -> None:  # fmt: skip
     """Make a running application or systemd service highly available.
 
@@ -104,6 +113,20 @@ def protect(
     if out is not None and out.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
     with report_proposal(output, expect, dry_run=dry_run) as report:
+        describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))
+        if group and not describes_new_group and (merged or addition.group_exists(group)):
+            addition.change_group(
+                addition.Addition(
+                    group, unit, added, skipped, sorted(set(merged)), dry_run, force, yes, timeout, report
+                )
+            )
+            return
+        if merged:
+            raise click.UsageError(
+                msg(
+                    "group_change.merge_usage", "--merge needs --group, and no option for a new group such as --address"
+                )
+            )
         if not unit:
             application = selection.choose_application(skipped, may_ask=output != "json")
             unit, group = application.units, group or application.name

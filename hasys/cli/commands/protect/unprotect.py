@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import click
 
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.commands.protect.removal import remove_parts
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import print_message
@@ -19,12 +22,16 @@ from hasys.workflows.protection.unprotect import UnprotectPlan, plan_unprotect, 
 
 @click.command()
 @click.argument("group", type=GROUP)
+@click.option("--unit", "units", multiple=True, metavar="UNIT", help="Remove only this unit or job. Can be repeated.")
+@click.option(
+    "--path", "paths", multiple=True, metavar="PATH", help="Only stop replicating this path. Can be repeated."
+)
 @click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("10m", "for the group to stop")
 @context_option
 @multi_step(on_hangup="finish")
-def unprotect(group: str, dry_run: bool, yes: bool, timeout: float) -> None:
+def unprotect(group: str, units: Sequence[str], paths: Sequence[str], dry_run: bool, yes: bool, timeout: float) -> None:
     """Delete GROUP and return its service to systemd.
 
     The service is restarted once. It then runs, and starts at boot, on the node that has the current data. It stays
@@ -32,6 +39,9 @@ def unprotect(group: str, dry_run: bool, yes: bool, timeout: float) -> None:
 
     If this command is interrupted, run it again. See 'hasys docs protect-a-service'.
     """
+    if units or paths:
+        remove_parts(group, units, paths, timeout, dry_run=dry_run, yes=yes)
+        return
     plan = run_with_client(lambda cluster: plan_unprotect(cluster, group))
     _print_plan(plan)
     if dry_run:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import glob
+import shlex
 from collections.abc import Collection, Iterable, Mapping
 from itertools import count
 
 from hasys.api.schema.kinds import Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.local_paths import add_local_paths, add_local_units, remove_local_units
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, is_pattern, parse_exclusions
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
@@ -37,6 +38,21 @@ class GroupEditor:
     @property
     def spec(self) -> pb.GroupSpec:
         return self.layout[group_ref(self._group)].group.spec
+
+    @property
+    def has_address(self) -> bool:
+        return any(obj.HasField("virtual_ip") for obj in self.layout.values())
+
+    def ignore(self, name: str) -> None:
+        """Stop reporting a path or a unit. Raises :class:`Refused` if it is part of the group."""
+        is_path = name.startswith("/")
+        if name in layouts.units(self.layout) or (is_path and self.covers(name) and not self._is_excluded(name)):
+            command = shlex.join(["hasys", "unprotect", self._group, "--path" if is_path else "--unit", name])
+            problem = msg(
+                "group_change.skips_part", "{name} is part of {group}; to remove it, run:", name=name, group=self._group
+            )
+            raise Refused(concat(problem, "\n  ", program_output(command)))
+        (add_local_paths if is_path else add_local_units)(self.spec, [name])
 
     def add(self, objects: Iterable[pb.Object]) -> None:
         """Add the members of a proposed group, except the paths that are already replicated."""
@@ -77,7 +93,7 @@ class GroupEditor:
             return
         relative = path.removeprefix(f"{parent.path}/")
         parent.exclude[:] = [item for item in parent.exclude if not is_within(item, relative)]
-        if isinstance(directory_exclusion(parse_exclusions(parent.exclude), f"/{relative}"), Excluded):
+        if self._is_excluded(path):
             raise Refused(
                 msg(
                     "group_change.wider_exclusion",
@@ -163,6 +179,12 @@ class GroupEditor:
 
     def _find_parent(self, path: str) -> pb.ReplicatedDirectorySpec | None:
         return next((spec for spec in layouts.directories(self.layout).values() if is_within(path, spec.path)), None)
+
+    def _is_excluded(self, path: str) -> bool:
+        parent = self._find_parent(path) or pb.ReplicatedDirectorySpec()
+        return isinstance(
+            directory_exclusion(parse_exclusions(parent.exclude), path.removeprefix(parent.path)), Excluded
+        )
 
     def _absorb_contents(self, ref: Ref) -> None:
         """Let a new directory replace the replicated directories within it, and start before the files within it."""

@@ -1,0 +1,167 @@
+"""The steps of ``hasys protect`` for an existing group: add units, jobs and paths, ignore some, or merge groups."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.local_paths import remove_local_paths
+from hasys.api.schema.render import to_yaml
+from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.commands.new.replicated_postgresql import local_node_name
+from hasys.cli.commands.protect import data_origin, flow, proposal, selection
+from hasys.cli.output.printing import print_message
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
+from hasys.model.service_protection import ServiceProfile
+from hasys.node.protection import new_parts, path_changes
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.new_services.directory import allows_split_brain
+from hasys.workflows.protection import protect as workflow
+from hasys.workflows.protection import service_manifest
+from hasys.workflows.protection.group_change import checks, effects, execution
+from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.protection.group_change.editor import GroupEditor
+from hasys.workflows.protection.group_change.layout import Layout, group_ref
+from hasys.workflows.protection.group_change.transition import GroupChange
+
+
+@dataclass(frozen=True, slots=True)
+class Addition:
+    """The options of one invocation."""
+
+    group: str
+    units: Sequence[str]
+    paths: Sequence[str]
+    skipped: Sequence[str]
+    merged: Sequence[str]
+    dry_run: bool
+    force: bool
+    yes: bool
+    timeout: float
+    report: ProposalReport
+
+
+def group_exists(name: str) -> bool:
+    groups = run_with_client(lambda cluster: cluster.list("Group")).objects
+    return any(obj.group.metadata.name == name for obj in groups)
+
+
+def change_group(request: Addition) -> None:
+    """Plan the change, ask once, and carry it out. Without anything to change, resolve an interrupted change."""
+    if not (request.units or request.paths or request.skipped or request.merged):
+        _resolve_interrupted(request)
+        return
+    group, node = request.group, local_node_name()
+    stored = run_with_client(lambda cluster: checks.fetch_changeable(cluster, group, request.merged))
+    before, claims = layouts.layout_of(stored.values()), run_with_client(workflow.read_claims)
+    skipped = (*(word for word in request.skipped if "/" in word), *selection.find_skipped_units(request.skipped))
+    request = replace(request, skipped=skipped)
+    profile = new_parts.inspect(request.units, request.paths, request.skipped, node, group, before, claims)
+    sockets = {part.unit: part.sockets for part in profile.parts}
+    change = GroupChange(group, node, before, _edit(request, stored, profile), sockets)
+    if change.after == before:
+        raise Refused(msg("group_change.nothing_to_do", "{group} already has this; nothing was changed", group=group))
+    run_with_client(lambda cluster: checks.check_change(cluster, change))
+    obstacles = data_origin.check_origin(change, stored, request.paths)
+    _print_plan(request, change, stored, profile)
+    _check_findings(request, change, profile, obstacles)
+    if not _is_confirmed(request):
+        return
+    if run_with_client(lambda cluster: execution.gather_groups(cluster, change, request.timeout, print_message)):
+        change.after = _edit(request, stored, profile)  # Only now do all units run here, and show their links.
+    run_with_client(lambda cluster: execution.execute_change(cluster, change, request.timeout, print_message))
+    flow.report_redundancy(group)
+
+
+def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServiceProfile) -> Layout:
+    """Return the layout after the change."""
+    group, node = request.group, profile.prerequisites.source
+    # A database would inherit the replica record of a deleted one that had its name.
+    editor = GroupEditor(layouts.layout_of(stored.values()), group, stored[group_ref(group)].group.status.copies)
+    for other in request.merged:
+        editor.merge(other)
+    both_may_write = run_with_client(allows_split_brain)
+    manifest = service_manifest.render_parts(
+        profile, group, node, has_address=editor.has_address, both_may_write=both_may_write
+    )
+    editor.add(workflow.load_manifest(manifest).objects)
+    for path in request.paths:
+        editor.include(path)
+    remove_local_paths(editor.spec, request.paths)
+    for name in request.skipped:
+        editor.ignore(name)
+    return editor.finish(new_parts.find_uses(layouts.units(editor.layout)) if profile.parts or request.merged else {})
+
+
+def _print_plan(
+    request: Addition, change: GroupChange, stored: Mapping[Ref, pb.Object], profile: ServiceProfile
+) -> None:
+    report, objects = request.report, [change.after[ref] for ref in sorted(change.after)]
+    report.units = {part.unit: part.reason for part in profile.parts}
+    report.effects = effects.describe_effects(change, stored)
+    report.restart_on = change.holder if layouts.needs_restart(change.before, change.after) else ""
+    report.propose("".join((*report.effects, *(to_yaml(obj, status=False) for obj in objects))), objects)
+    print_message(msg("group_change.plan", "Proposed change of group {group}:", group=request.group))
+    for line in (*(concat(unit, ": ", reason) for unit, reason in report.units.items()), *report.effects):
+        print_message(concat("  ", line))
+
+
+def _check_findings(request: Addition, change: GroupChange, profile: ServiceProfile, known: Sequence[str]) -> None:
+    """Print the warnings, and refuse if there is an obstacle."""
+    paths = [p for p in effects.gained_paths(change.before, change.after) if p in layouts.mount_points(change.after)]
+    size = path_changes.measure(paths, profile.excluded)
+    obstacles = [*known, *profile.findings.obstacles]
+    obstacles += run_with_client(lambda cluster: checks.check_new_paths(cluster, change, paths, size))
+    warnings = run_with_client(lambda cluster: checks.find_changed_roles(cluster, request.group, request.merged))
+    if ports := service_manifest.udp_ports_without_reply_address(profile):
+        warnings.append(
+            msg(
+                "protect.udp_reply_address",
+                "replies from UDP port {port} may not come from the virtual IP; configure the service to listen "
+                "on that address",
+                port=ports[0],
+            )
+        )
+    for line in (*profile.findings.warnings, *warnings, *(obstacles if request.force else ())):
+        request.report.warn(line)
+    if obstacles and not request.force:
+        request.report.obstacles += obstacles
+        summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
+        raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
+
+
+def _is_confirmed(request: Addition) -> bool:
+    if not (request.dry_run or request.yes):
+        proposal.confirm(default=True)
+    return not request.dry_run
+
+
+def _resolve_interrupted(request: Addition) -> None:
+    group = request.group
+    change = run_with_client(lambda cluster: execution.find_unfinished(cluster, group))
+    if change is None:
+        raise Refused(
+            msg(
+                "group_change.no_parts",
+                "group {group} already exists; to change it, name a unit, or add --path, --skip or --merge",
+                group=group,
+            )
+        )
+    is_undo = not run_with_client(lambda cluster: execution.is_in_effect(cluster, change))
+    request.report.effects = [
+        msg("group_change.plan_undo", "The interrupted change of {group} will be undone.", group=group)
+        if is_undo
+        else msg("group_change.plan_finish", "The interrupted change of {group} will be completed.", group=group)
+    ]
+    print_message(request.report.effects[0])
+    if _is_confirmed(request):
+        run_with_client(
+            lambda cluster: execution.run_transition(cluster, change, request.timeout, print_message, is_undo=is_undo)
+        )
+        if is_undo:
+            print_message(execution.describe_undone(change))
+        else:
+            flow.report_redundancy(group)

@@ -1,0 +1,98 @@
+"""Inspect the units and paths of this machine that are added to an existing group."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from hasys.model.coded_messages import CodedText, msg
+from hasys.model.errors import Refused
+from hasys.model.protected_paths import is_within
+from hasys.model.service_protection import Findings, ServiceProfile
+from hasys.model.unit_status import UnitStatus
+from hasys.node.protection import inspection
+from hasys.node.protection.discovery import discover
+from hasys.node.protection.module_choice import find_postgresql_directory
+from hasys.node.protection.service_survey import survey_services
+from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.protection.group_change.layout import Layout, group_ref
+from hasys.workflows.protection.protect import Claims
+
+
+def inspect(
+    names: Sequence[str], paths: Sequence[str], skipped: Sequence[str], node: str, group: str, layout: Layout,
+    claims: Claims,
+) -> ServiceProfile:  # fmt: skip
+    """Describe the named units, those that they need, and the paths. Raises :class:`Refused`.
+
+    ``layout`` has the group and those that are merged into it.
+    """
+    own, spec = layouts.mount_points(layout), layout[group_ref(group)].group.spec
+    foreign = {path: owner for path, owner in claims.paths.items() if path not in own}
+    for path in paths:
+        for other, owner in foreign.items():
+            if is_within(path, other) or is_within(other, path):
+                raise Refused(_describe_owned(other, owner, group))
+    paths = [path for path in paths if not any(is_within(path, root) for root in own)]
+    if not names:
+        return inspection.inspect_paths(paths, node, skipped)
+    named = list({status["Id"]: status for status in (_resolve(name, group, claims) for name in names)}.values())
+    left_out = {*skipped, *spec.local_units} - {status["Id"] for status in named}
+    application = discover(named, left_out, claims.units)
+    local = [p for p in (*skipped, *spec.local_paths) if p.startswith("/") and p not in paths]
+    profile = inspection.inspect_units(application.units, node, paths, local, foreign, joins_group=True)
+    outside = [
+        _describe_owned(unit, owner, group)
+        for unit, owner in application.protected.items()
+        if group_ref(owner) not in layout
+    ]
+    obstacles = (*application.obstacles, *(line for line in profile.findings.obstacles if _applies(line, own)))
+    warnings = (*outside, *application.warnings, *(line for line in profile.findings.warnings if _applies(line, own)))
+    return replace(profile, findings=Findings(obstacles, warnings))
+
+
+def _applies(finding: str, own_paths: Collection[str]) -> bool:
+    """Return False for a finding that takes the group's own units and directories for those of others."""
+    if not isinstance(finding, CodedText):
+        return True
+    if finding.code == "protect.directory_not_replicated":
+        return not any(is_within(str(finding.arguments["path"]), root) for root in own_paths)
+    return finding.code != "protect.other_writer"  # Every node is checked for such programs later.
+
+
+def _resolve(name: str, group: str, claims: Claims) -> UnitStatus:
+    def check(status: UnitStatus) -> UnitStatus:
+        unit = status["Id"]
+        owner = claims.units.get(unit) or claims.units.get(find_postgresql_directory(unit))
+        if owner == group:
+            raise Refused(
+                msg(
+                    "protect.already_protected",
+                    "group {group} already protects {unit}; see 'hasys status {group}'",
+                    unit=unit,
+                    group=group,
+                )
+            )
+        if owner:
+            raise Refused(_describe_owned(unit, owner, group))
+        return status
+
+    return check(inspection.find_running_unit(check(inspection.resolve_unit(name))))
+
+
+def _describe_owned(name: str, owner: str, group: str) -> str:
+    return msg(
+        "group_change.owned_by_other",
+        "group {other} already protects {name}; to let both groups move together, run 'hasys protect --group {group} "
+        "--merge {other}'",
+        other=owner,
+        name=name,
+        group=group,
+    )
+
+
+def find_uses(units: Collection[str]) -> dict[str, tuple[str, ...]]:
+    """Return, for each of the units that run on this machine, those that must start before it."""
+    graph = survey_services([]).graph
+    running = [unit for unit in units if unit in graph.services]
+    return dict(graph.find_start_order(running, graph.find_front(running))) if running else {}
