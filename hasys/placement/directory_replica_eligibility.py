@@ -198,7 +198,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 def _has_only_new_directories(group: Group) -> bool:
     """Return whether all directories of a stopped group were replaced, so that no replica of its record exists."""
     record = group.record.directories
-    if not (group.assignment.stopped and group.first_copy and record.writer):
+    # A firstCopy that names another node is probably left over from when the group was created.
+    if not (group.assignment.stopped and record.writer and group.first_copy == group.assignment.current_or_last_node):
         return False
     reports = {node: group.directory_replicas.get(node) for node in (*group.nodes_by_priority, *record.members)}
     return all(

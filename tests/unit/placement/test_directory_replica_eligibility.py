@@ -125,10 +125,13 @@ def test_no_replica_is_waited_for_after_all_nodes_lost_power() -> None:
 def test_stopped_group_begins_anew_only_if_no_node_has_a_replica(
     other: DirectoryReplica, is_stopped: bool, begins_anew: bool
 ) -> None:
-    group = make_group(reports={"n1": other, "n2": DirectoryReplica(f"{BOOT}.8")}, first_copy="n2")
+    group = make_group(reports={"n2": other, "n1": DirectoryReplica(f"{BOOT}.8")}, first_copy="n1")
     group = replace(group, record=replace(group.record, assignment=replace(group.assignment, stopped=is_stopped)))
     stored = decide_for(group).groups.get("shop", group.record).directories
-    assert (stored.members == {"n2": ""}) == begins_anew
+    assert (stored.members == {"n1": ""}) == begins_anew
+    assert decide_for(replace(group, first_copy="n2")).groups.get("shop", group.record).directories.members != {
+        "n2": ""
+    }
 
 
 def test_initial_replica_is_the_one_with_files_or_the_operator_choice() -> None:
