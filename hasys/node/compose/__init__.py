@@ -1,0 +1,1 @@
+"""Run a Docker Compose project as a systemd unit that a group can start, stop and fence. See decision 0085."""

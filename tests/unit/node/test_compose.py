@@ -1,0 +1,122 @@
+"""The files and the supervision of a Compose project, with a fake Docker."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from hasys.model.compose import slice_of
+from hasys.model.errors import Refused
+from hasys.node.compose import layers, lifecycle, supervisor
+from hasys.node.compose import project as projects
+from hasys.node.compose.containers import LABEL_PREFIX, Container
+from hasys.node.compose.project import Project
+from hasys.util import commands, docker
+from tests.support.messages import pattern
+
+CONFIG = {"services": {"web": {"restart": "always"}}}
+VOLUME = "a" * 64
+
+
+class FakeDocker:
+    """A daemon with one container."""
+
+    def __init__(self, layer: Path) -> None:
+        self.changes: list[str] = []
+        self.events = ""
+        self.container: dict[str, Any] = {
+            "Id": "1",
+            "Image": "sha256:1",
+            "Mounts": [],
+            "Config": {"Image": "wiki", "Labels": {f"{LABEL_PREFIX}project": "wiki", f"{LABEL_PREFIX}service": "web"}},
+            "HostConfig": {"RestartPolicy": {"Name": "no"}, "CgroupParent": slice_of("wiki")},
+            "State": {"Status": "exited", "Running": False, "ExitCode": 1, "StartedAt": "2027"},
+            "GraphDriver": {"Data": {"UpperDir": str(layer)}},
+        }
+
+    def run(self, *arguments: str, **_: object) -> commands.Result:
+        replies = {"ps": "1", "container": json.dumps([self.container]), "events": self.events}
+        if arguments[0] not in replies:
+            self.changes.append(arguments[0])
+        return commands.Result(arguments, 0, replies.get(arguments[0], "").encode())
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Project:
+    return Project("wiki", str(tmp_path), (f"{tmp_path}/compose.yml",), services={"web": 1})
+
+
+@pytest.fixture
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeDocker:
+    fake = FakeDocker(tmp_path / "layer")
+    monkeypatch.setattr(docker, "run", fake.run)
+    monkeypatch.setattr(Project, "read_config", lambda _: CONFIG)
+    monkeypatch.setattr(lifecycle, "start", lambda *_: fake.changes.append("up"))
+    monkeypatch.setattr(supervisor, "report_file_of", lambda _: tmp_path / "report")
+    return fake
+
+
+@pytest.mark.parametrize("content", [b"A=1", b"A=1\n", b"COMPOSE_FILE=a.yml\r\n", b""])
+def test_environment_file_is_restored(project: Project, tmp_path: Path, content: bytes) -> None:
+    file = tmp_path / ".env"
+    file.touch(0o600)
+    file.write_bytes(content)
+    projects.write_override(project, CONFIG)
+    projects.write_override(replace(project, files=("/other.yml",)), CONFIG)
+    assert file.read_text().count(projects.OVERRIDE_NAME) == 1
+    projects.remove_override(project.directory)
+    assert (file.read_bytes(), file.stat().st_mode & 0o777) == (content, 0o600)
+
+
+@pytest.mark.parametrize(
+    ("mounts", "is_pinned"),
+    [([], True), (["/db"], True), (["db:/db:rw"], False), ([{"source": "db", "target": "/db"}], False)],
+)
+def test_anonymous_volume_yields_to_the_users_own(project: Project, mounts: list[object], is_pinned: bool) -> None:
+    project = replace(project, anonymous_volumes={"web": {"/db": VOLUME}})
+    text = projects.render_override(project, {"services": {"web": {"volumes": mounts}}})
+    assert (VOLUME in text) == is_pinned
+    assert yaml.safe_load(text)["services"]["web"]["restart"] == "no"
+
+
+def test_layer_data_excludes_logs_and_generated_settings(daemon: FakeDocker, tmp_path: Path) -> None:
+    for name in ("app/uploads/1", "app/db.sqlite", "etc/nginx/site", "var/log/access", "app/__pycache__/a.pyc"):
+        (tmp_path / "layer" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "layer" / name).write_text("x")
+    files = layers.list_changed_files(Container(daemon.container))
+    assert files == ["/app/db.sqlite", "/app/uploads/1", "/etc/nginx/site"]
+    assert layers.select_data("web", files, ["web:/app/uploads"]) == ["web:/app/db.sqlite"]
+
+
+def test_crashing_container_is_restarted_until_the_limit(project: Project, daemon: FakeDocker) -> None:
+    watcher = supervisor.Supervisor(project, CONFIG, 0)
+    watcher.step(0)
+    watcher.step(100)
+    assert daemon.changes == ["start", "start"]
+    with pytest.raises(Refused, match=pattern("compose.keeps_crashing")):
+        watcher.step(130)
+
+
+def test_stopped_container_stays_stopped(project: Project, daemon: FakeDocker) -> None:
+    daemon.events = "kill15\nstop"
+    watcher = supervisor.Supervisor(project, CONFIG, 0)
+    watcher.step(0)
+    daemon.events = ""  # Docker keeps only its latest events.
+    watcher.step(5)
+    assert not daemon.changes
+
+
+def test_container_outside_the_slice_is_recreated(project: Project, daemon: FakeDocker) -> None:
+    daemon.container["State"] |= {"Status": "running", "Running": True}
+    daemon.container["HostConfig"] = {"RestartPolicy": {"Name": "always"}, "CgroupParent": ""}
+    watcher = supervisor.Supervisor(project, CONFIG, 0)
+    watcher.step(0)
+    assert daemon.changes == ["update"]
+    watcher.step(2)
+    watcher.step(20)
+    assert daemon.changes[-2:] == ["stop", "up"]
