@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from hasys.comparison import processes
+from hasys.comparison import containers, processes
 from hasys.comparison.config_text import Digester, significant_lines
 from hasys.comparison.coverage import Coverage, GroupState
 from hasys.comparison.discovery import Discovery
@@ -140,12 +140,26 @@ class Collector:
         if coverage is not None:
             discovery.add_named_directories(findings.references)
             coverage.discover(discovery, request.requirements, pids, self._clock())
+        defects = self._add_projects(discovery, request)
         keys = list(dict.fromkeys([*discovery.keys, *request.keys]))[:MAX_FACTS]
         examined = {key: examiner.examine(key, is_running=bool(pids)) for key in keys}
         if coverage is not None:
             examined |= {key: fact for key in keys if (fact := coverage.examine(key, examiner)) is not None}
-        facts = {key: fact for key, fact in examined.items() if fact is not None}
+        facts = {key: fact for key, fact in (examined | defects).items() if fact is not None}
         return GroupResult(facts, {key: is_required for key, is_required in discovery.keys.items() if key in facts})
+
+    def _add_projects(self, discovery: Discovery, request: GroupRequest) -> dict[str, Fact]:
+        """Add the keys of the Compose projects that run here, and return the facts that only this node has."""
+        defects: dict[str, Fact] = {}
+        for report in containers.read_reports(self._machine, request.requirements.units):
+            discovery.add_references(References(paths=report.read_paths))
+            if state := request.state:
+                covered = (*request.requirements.managed_paths, *state.local_paths)
+                found = containers.describe_defects(report, covered, state.node)
+                defects |= {key: Fact(attributes) for key, attributes in found.items() if key.isprintable()}
+            settings = (f"docker:{name}" for name in containers.DOCKER_SETTINGS)
+            discovery.keys |= dict.fromkeys((*(f"image:{name}" for name in report.images), *settings, *defects), True)
+        return defects
 
     def _read_managed_configuration(self, paths: Collection[str]) -> References:
         """Return what replicated configuration mentions, such as certificates that lie outside of it.

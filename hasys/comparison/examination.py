@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from pathlib import Path
 
-from hasys.comparison import processes, system_settings
+from hasys.comparison import containers, processes, system_settings
 from hasys.comparison.config_text import Digester, find_paths, parse_settings, significant_lines
 from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
@@ -114,6 +114,9 @@ class Examiner:
             "sysctl": lambda name: _fact(value=system_settings.read_sysctl(machine, name)),
             "system": self._examine_system,
             "locale": lambda name: _fact(value="installed" if name in system_settings.list_locales(machine) else None),
+            "image": lambda name: _fact(value=containers.read_image_id(name)),
+            "docker": lambda name: _fact(value=containers.read_docker_setting(name)),
+            **dict.fromkeys(("layer", "compose"), lambda _: Fact()),  # Only the Active reports these.
             "host": lambda name: _fact(value=system_settings.read_hosts(machine).get(name)),
         }
 

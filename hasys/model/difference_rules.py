@@ -20,7 +20,7 @@ PRIVATE_PREFIX = "#"
 """Marks the value of a setting as a digest."""
 UNLIMITED, DEFAULT = "infinity", "default"
 NO_PASSWORD = "none"  # noqa: S105  # It stands for the lack of one.
-COVERAGE_PREFIXES = ("data:", "service:")
+COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:")
 """The keys of what an application has outside its group. The remedy changes the group, not a node."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""
@@ -84,12 +84,33 @@ def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") 
     if kind == "service":
         user = active if active.attributes else standby
         return Assessment(coverage_advice.describe_outside_service(group, name, user.node, user["group"]), True)
+    if kind in ("layer", "compose"):
+        return Assessment(
+            _describe_project_defect(kind, name, active.node if active.attributes else standby.node), True
+        )
     if not standby.attributes:
         return Assessment(msg("difference.missing", "missing on {node}", node=standby.node), not _is_empty(active))
     if not active.attributes:
         is_harmless = kind != "file" or _is_empty(standby) or any(standby[name] for name in ("packaged", "secret"))
         return Assessment(msg("difference.extra", "exists only on {node}", node=standby.node), not is_harmless)
     return _RULES.get(kind, _assess_value)(active, standby)
+
+
+def _describe_project_defect(kind: str, name: str, node: str) -> str:
+    if kind == "layer":
+        return msg(
+            "difference.layer",
+            "a container on {node} has written to {name}, which is in no volume and is not replicated; copy the "
+            "files with docker cp, and mount a volume there",
+            node=node,
+            name=name,
+        )
+    return msg(
+        "difference.compose_invalid",
+        "Compose rejects {path}, so no node could start the project; correct it on {node}",
+        path=name,
+        node=node,
+    )
 
 
 def _has_same_content(first: Mapping[str, str], second: Mapping[str, str]) -> bool:

@@ -1,0 +1,51 @@
+"""Compare what the containers of a Compose project need. The project's unit reports it while it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.comparison.machine import Machine, is_below
+from hasys.model.compose import UNIT_PREFIX, ProjectReport, report_file_of
+from hasys.util import dataclass_json, docker
+from hasys.util.files import read_or_empty
+
+_TIMEOUT_SECONDS = 10.0
+
+
+def read_reports(machine: Machine, units: Iterable[str]) -> Iterator[ProjectReport]:
+    for unit in units:
+        if unit.startswith(UNIT_PREFIX) and (content := machine.observe(_read, report_file_of(unit))):
+            yield dataclass_json.decode(ProjectReport, content)
+
+
+def _read(path: str) -> bytes:
+    return read_or_empty(Path(path))
+
+
+def describe_defects(report: ProjectReport, covered: Collection[str], node: str) -> dict[str, dict[str, str]]:
+    """Return the attributes of each key that only the Active has. The ``covered`` paths are replicated or ignored."""
+    return {
+        **{f"data:{path}": {"written": node} for path in report.data_paths if not is_below(path, *covered)},
+        **{f"layer:{name}": {"value": "written"} for name in report.layer_paths},
+        **({f"compose:{report.invalid_file}": {"value": "invalid"}} if report.invalid_file else {}),
+    }
+
+
+def read_image_id(name: str) -> str | None:
+    """Return the start of an image's ID, or None if Docker cannot provide the image."""
+    with suppress(OSError):
+        return docker.image_id(name, _TIMEOUT_SECONDS).removeprefix("sha256:")[:12] or None
+    return None
+
+
+def read_docker_setting(name: str) -> str | None:
+    with suppress(OSError, KeyError):
+        field = DOCKER_SETTINGS[name]
+        return docker.run("info", f"--format={{{{.{field}}}}}", timeout=_TIMEOUT_SECONDS).stdout.strip() or None
+    return None
+
+
+DOCKER_SETTINGS = {"data-root": "DockerRootDir", "cgroup-driver": "CgroupDriver"}
+"""The settings without which a project would not find its volumes, or could not be fenced."""
