@@ -110,6 +110,8 @@ class UnitProfile:
     unsupervised_program: str = ""
     boot_units: tuple[str, ...] = ()
     """Those of the unit, its socket units and its wrapper units that are enabled."""
+    runs_in: tuple[str, ...] = ()
+    """The cgroups of its containers."""
     reports_readiness: bool = False
     """Whether it accepts clients as soon as ``systemctl start`` returns."""
     start_seconds: int = 90

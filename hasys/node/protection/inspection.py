@@ -34,6 +34,7 @@ from hasys.node.protection import obstacles, processes
 from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import HOMES, join_neighbors, select_for_application
 from hasys.node.protection.boot_units import find_boot_units
+from hasys.node.protection.generated.offers import offer_of
 from hasys.node.protection.hosted_applications import find_extensions
 from hasys.node.protection.packages import PackageDatabase, open_package_database
 from hasys.node.protection.path_selection import PathSelection, is_within, merge_selections
@@ -156,7 +157,7 @@ def inspect_units(
     ]
     parts = [_describe_unit(item, service) for item, service in zip(found, services, strict=True)]
     front = next((part for item, part in zip(found, parts, strict=True) if item.is_front), parts[-1])
-    unit, is_application = front.unit, joins_group or len(parts) > 1
+    unit, is_application = front.unit, joins_group or len(parts) > 1 or bool(offer_of(statuses[0]))
     facts = processes.merge_facts(service.facts for service in services)
     users = _find_users(facts.uids)
     own_packages = {name for service in services for name in service.packages}
@@ -166,7 +167,11 @@ def inspect_units(
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]
     local_files = selection.files - {file.path for file in files}
     contents = [path for directory in sorted(selection.directories) for path in _list_contents(directory)]
-    uids, gids = _find_owners((*contents, *selection.files))
+    # The users of a container only happen to have the IDs of users of this machine.
+    mounted = [
+        path for part, item in zip(parts, services, strict=True) if part.runs_in for path in item.selection.directories
+    ]
+    uids, gids = _find_owners((*(path for path in contents if not is_within(path, mounted)), *selection.files))
     sockets = [trigger for status in statuses for trigger in find_socket_units(status)]
     dynamic = {uid for service in services if service.status["DynamicUser"] == "yes" for uid in service.facts.uids}
     loaded = {path for path in facts.executables | facts.libraries if not is_within(path, selection.directories)}
@@ -284,6 +289,7 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         sockets=sockets,
         unsupervised_program=names[0] if status["MainPID"] == "0" and names else "",
         boot_units=find_boot_units(status),
+        runs_in=offer.runs_in if (offer := offer_of(status)) else (),
         reports_readiness=bool(sockets) or status["Type"] not in ("simple", "exec", "idle"),
         start_seconds=parse_timeout(status["TimeoutStartUSec"]),
         stop_seconds=parse_timeout(status["TimeoutStopUSec"]),

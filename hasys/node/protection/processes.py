@@ -17,6 +17,8 @@ from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import find_mount
 
+PIDS_PROPERTY = "OfferedPIDs"
+"""Lists the processes in the status of a unit that is yet to be generated."""
 _IP_PKTINFO = 8
 _DELETED = " (deleted)"
 
@@ -39,6 +41,8 @@ class ProcessFacts:
 
 def list_unit_processes(status: UnitStatus) -> list[int]:
     """Return the processes in the cgroup of a unit and in the cgroups below it."""
+    if status[PIDS_PROPERTY]:
+        return sorted(map(int, status.get_list(PIDS_PROPERTY)))
     cgroup = status["ControlGroup"].lstrip("/")
     files = (find_mount() / cgroup).rglob("cgroup.procs") if cgroup else ()
     return sorted(int(pid) for file in files for pid in procfs.read_value(file).split())
@@ -102,7 +106,9 @@ def list_written_files(excluded_pids: Collection[int]) -> Iterator[tuple[str, st
     for pid in {int(name) for name in os.listdir("/proc") if name.isdecimal()} - set(excluded_pids):
         with suppress(OSError):
             name = procfs.read_value(f"/proc/{pid}/comm")
-            yield from ((name, target) for _, target, is_writable in _read_descriptors(pid) if is_writable)
+            # The paths of a container, such as its /var/lib/mysql, are not those of this machine.
+            if os.readlink(f"/proc/{pid}/root") != "/" or os.path.samefile(f"/proc/{pid}/root", "/"):
+                yield from ((name, target) for _, target, is_writable in _read_descriptors(pid) if is_writable)
 
 
 def find_listeners(sockets: Mapping[int, tuple[int, int]]) -> tuple[Listener, ...]:

@@ -15,6 +15,7 @@ from pathlib import Path
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import processes
+from hasys.node.protection.generated import offer_paths, offers
 from hasys.node.protection.hosted_applications import find_hosted_applications, find_unpackaged_paths
 from hasys.node.protection.packages import PackageDatabase
 from hasys.node.protection.path_selection import (
@@ -53,6 +54,9 @@ def examine_service(
     status: UnitStatus, packages: PackageDatabase, added: Collection[str] = (), skipped: Collection[str] = ()
 ) -> RunningService:
     """Return the facts about a running unit. ``added`` and ``skipped`` are the user's corrections to the paths."""
+    if offer := offers.offer_of(status):
+        facts, selection = offer_paths.examine(offer, packages, added, skipped)
+        return RunningService(status, facts, (), selection, listeners=offer.listeners)
     pids = processes.list_unit_processes(status)
     facts = processes.inspect_processes(pids) if pids else _predict_facts(status)
     own = _find_own_packages(status, facts.executables, packages)

@@ -9,6 +9,7 @@ from pathlib import Path
 from hasys.model.service_protection import Takeover
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection.boot_units import disable_generated_start
+from hasys.node.protection.generated import handover
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.util import systemd
 from hasys.util.files import read_or_empty
@@ -21,6 +22,7 @@ SOCKET_DROP_IN = "hasys-sockets.conf"
 
 def take_over(request: Takeover) -> None:
     """Disable and stop the service and its socket units, and create the directories that its group replicates."""
+    handover.take_over(request.unit)
     status = show_unit(request.unit)
     # 'systemctl disable' removes a unit's aliases. rsyslog cannot start without its alias, and scripts use others.
     for link in alias_links(status):

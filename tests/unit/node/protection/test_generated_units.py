@@ -1,0 +1,109 @@
+"""Start lines, and the units that are derived from real processes."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hasys.model.errors import Refused
+from hasys.node.protection.generated import offers, program_unit, start_lines
+from hasys.node.protection.generated.running_programs import Program, read_program
+from hasys.node.protection.generated.start_lines import StartLine
+from tests.support.messages import pattern
+
+
+def find(directory: Path, script: str, command: str) -> list[StartLine]:
+    (directory / "app").mkdir(exist_ok=True)
+    (directory / "rc.local").write_text(script.replace("APP", f"{directory}/app"))
+    lines = [start_lines.expand(line) for line in start_lines.list_lines([f"{directory}/rc.local"])]
+    program = Program(0, tuple(command.replace("APP", f"{directory}/app").split()), "", f"{directory}/app")
+    return [start.line for start in offers.find_starts(program, lines)]
+
+
+@pytest.mark.parametrize(
+    ("script", "command", "numbers"),
+    [
+        ("cd APP\nnohup python3 -m http.server 8002 >log 2>&1 &\n", "python3 -m http.server 8002", [2]),
+        ("su - erp -c 'cd APP; ./run.py' &", "/usr/bin/python3 ./run.py", [1]),
+        ("cd APP\n# node a.js\nnode a.js --worker &\nnode a.js &", "node a.js", [4]),
+        ("cd /opt\nnode a.js &\ncd APP\nnode a.js &", "node a.js", [4]),
+        ("cd /opt\nnode a.js &", "node a.js", []),
+        ("cd APP\njava $OPTS \\\n -jar erp.jar &", "java -Xmx1g -jar erp.jar", [2]),
+        ("cd APP\nchown $OWNER erp.jar", "java -jar erp.jar", []),
+        ("cd APP\nchmod +x run.py\n./run.py &", "python3 ./run.py", [3]),
+        ("cd APP\njava $A -jar erp.jar &\njava $B -jar erp.jar &", "java -Xmx1g -jar erp.jar", []),
+    ],
+)
+def test_start_line_is_found(tmp_path: Path, script: str, command: str, numbers: list[int]) -> None:
+    assert [line.number for line in find(tmp_path, script, command)] == numbers
+
+
+def test_script_of_an_application_server_is_recognized_by_its_home(tmp_path: Path) -> None:
+    (tmp_path / "app/bin").mkdir(parents=True)
+    (tmp_path / "app/bin/startup.sh").write_text('exec "$DIR/$PROGRAM" start')
+    assert find(tmp_path, "APP/bin/startup.sh", "java -Dcatalina.home=APP org.example.Bootstrap start")
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("sleep 5 && cd /opt/a && A=1 nohup ./a >log 2>&1 &", True),
+        ("su - a -c 'cd app; . venv/bin/activate; ./a | tee log' &", True),
+        ("mount /data && ./a &", False),
+        ("./a & ./b &", False),
+        ("cd /opt; ./a &", False),
+        ("if true; then ./a; fi", False),
+        ("./a &&", False),
+        ("./a'", False),
+    ],
+)
+def test_line_with_other_effects_is_recognized(command: str, expected: bool) -> None:
+    assert StartLine("/etc/rc.local", 1, command, command).does_one_thing == expected
+
+
+def test_disabled_line_keeps_the_script_valid_and_is_restored_after_edits(tmp_path: Path) -> None:
+    (line,) = find(tmp_path, "cd /\necho \\\n a\ncd APP\nif true; then\necho \\\n a\nfi\n", "echo a")
+    file = tmp_path / "rc.local"
+    before, comment = file.read_bytes(), "# 시작\n".encode("euc-kr") * 4
+    for _ in range(2):
+        start_lines.disable(line)
+        assert subprocess.check_output(["sh", file]) == b"a\n"
+    file.write_bytes(comment + file.read_bytes())
+    assert start_lines.restore(line)
+    assert file.read_bytes() == comment + before
+
+
+@pytest.fixture
+def program(tmp_path: Path) -> Iterator[Program]:
+    argv = [sys.executable, "-c", "print(flush=True); input()", "--token", "hunter2", "%n $A\nUser=root", ";"]
+    environment = {"PASSWORD": "hunter2", "SSH_AUTH_SOCK": "/agent", "LC_ALL": "C"}
+    with subprocess.Popen(argv, cwd=tmp_path, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        assert child.stdout
+        child.stdout.readline()
+        yield replace(read_program(child.pid), cgroup="session-1.scope")
+        child.kill()
+
+
+def test_unit_keeps_the_command_but_not_its_secrets(program: Program, tmp_path: Path) -> None:
+    unit = program_unit.derive("erp.service", program, ())
+    assert f"WorkingDirectory={tmp_path}\n" in unit.text
+    assert f"ExecStart={sys.executable} -c " in unit.text
+    assert ' --token ${ARGUMENT_4} "%%n $$A\\x0aUser=root" ";"\n' in unit.text
+    assert "hunter2" not in repr(unit)
+    assert unit.environment == {"PASSWORD": "hunter2", "ARGUMENT_4": "hunter2", "LC_ALL": "C"}
+
+
+def test_refusal_has_a_draft(program: Program) -> None:
+    for changed, code in (
+        (replace(program, argv=("erp: master",)), "generated.title_changed"),
+        (replace(program, cgroup="rc-local.service"), "generated.line_not_found"),
+    ):
+        with pytest.raises(Refused, match=pattern(code)) as error:
+            program_unit.derive("erp.service", changed, ())
+        assert "ExecStart=/" in str(error.value)
+        assert "hunter2" not in str(error.value)
