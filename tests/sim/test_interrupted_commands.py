@@ -21,6 +21,7 @@ from hasys.cli import cluster_connection
 from hasys.cli.main import app
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
+from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.membership.members import evacuate_and_remove
@@ -175,6 +176,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "protect.protect.list_local_addresses": list,
         "protect.addition.local_node_name": lambda: "n1",
         "protect.addition.new_parts.inspect": inspect_parts,
+        "protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
         "protect.addition.new_parts.find_uses": lambda units: {},
         "manager_protection.list_local_addresses": list,
         "manager_protection.local_node_name": lambda: "n1",

@@ -8,10 +8,12 @@ from dataclasses import replace
 from hasys.model.coded_messages import CodedText, msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
+from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import inspection
 from hasys.node.protection.discovery import discover
+from hasys.node.protection.job_search import find_jobs, scope_of
 from hasys.node.protection.module_choice import find_postgresql_directory
 from hasys.node.protection.service_survey import survey_services
 from hasys.workflows.protection.group_change import layout as layouts
@@ -89,6 +91,20 @@ def _describe_owned(name: str, owner: str, group: str) -> str:
         name=name,
         group=group,
     )
+
+
+def find_new_jobs(
+    profile: ServiceProfile, added: Sequence[str], skipped: Sequence[str], group: str, known: Collection[str]
+) -> JobPlan:
+    """Return the plan for the named jobs and for those of the new parts, without the ``known`` ones."""
+    has_parts = bool(profile.parts or profile.directories)
+    if not (has_parts or added or skipped):
+        return JobPlan()
+    scope = replace(scope_of(profile, profile.directories), units=tuple(part.unit for part in profile.parts))
+    plan = find_jobs(scope, added, skipped, only_added=not has_parts, group=group)
+    taken = tuple(job for job in plan.taken if job.name not in known)
+    # The user has decided on the server's other jobs when the group was created.
+    return replace(plan, taken=taken, left=(), ignored=tuple(skipped))
 
 
 def find_uses(units: Collection[str]) -> dict[str, tuple[str, ...]]:

@@ -17,8 +17,9 @@ from tests.support.messages import has_message
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1200)]
 
 SECOND_ADDRESS = "192.0.2.126"
-SITE_AND_DATABASE = Software(["nginx postgresql"])
+SITE_AND_DATABASE = Software(["nginx postgresql cron"])
 INSTALL_SITE = f"hasys module install website --group shop --set address={VIP}/24 --yes"
+JOB = "/etc/cron.d/report"
 CHANGE = "hasys protect --group shop --yes"
 STARTS_ONLY_IF_ENABLED = r"""
 printf '[Service]\nExecStartPre=systemctl is-enabled worker\nExecStart=sleep infinity\nStateDirectory=worker
@@ -105,16 +106,20 @@ def test_failed_merge_is_undone_and_postgresql_keeps_its_replica(images: Images)
     with open_office(images, SITE_AND_DATABASE, second=SITE_AND_DATABASE) as office:
         office.sh("n1", f"{INSTALL_SITE} && hasys protect postgresql --group db --address {SECOND_ADDRESS} --yes")
         query("n1", "create table orders as select 1")
+        office.sh("n1", f"echo '0 3 * * * root true' >{JOB}; hasys protect {JOB} --group db --yes")
         office.sh("n2", STARTS_ONLY_IF_ENABLED)
         office.sh("n1", f"{STARTS_ONLY_IF_ENABLED}; systemctl enable --now worker")
 
         assert has_message(refusal(office, "n1", f"{CHANGE} worker --merge db"), "group_change.undone")
         office.sh("n1", "systemctl is-active worker && test ! -e /var/lib/worker/.hasys")
+        office.sh("n1", f"grep -w db {JOB}")
         assert [(g["phase"], g["failoverMode"]) for g in groups(office).values()] == [("Running", "Auto")] * 2
 
         office.sh("n1", f"{CHANGE} --merge db")
         query("n1", "insert into orders values (2)")
         move(office, "n2")
         assert query("n2", "insert into orders values (3); select count(*) from orders") == "3"
-        office.sh("n1", "hasys unprotect shop --unit postgresql --yes")
+        office.sh("n2", f"grep -w shop {JOB}")
+        office.sh("n1", f"hasys unprotect shop --unit postgresql --unit {JOB} --yes")
+        assert office.sh("n2", f"cat {JOB}").output.strip() == "0 3 * * * root true"
         assert query("n2", "insert into orders values (4); select count(*) from orders") == "4"

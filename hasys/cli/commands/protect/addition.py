@@ -7,25 +7,28 @@ from dataclasses import dataclass, replace
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.local_paths import remove_local_paths
+from hasys.api.schema.node_steps import schedule_steps
 from hasys.api.schema.render import to_yaml
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.protect import data_origin, flow, proposal, selection
+from hasys.cli.commands.protect import data_origin, flow, jobs, proposal, selection
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import ServiceProfile
 from hasys.node.protection import new_parts, path_changes
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services.directory import allows_split_brain
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.group_change import checks, effects, execution
 from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.editor import GroupEditor
+from hasys.workflows.protection.group_change.editor import GroupEditor, part_skipped_error
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
-from hasys.workflows.protection.group_change.transition import GroupChange
+from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +45,8 @@ class Addition:
     yes: bool
     timeout: float
     report: ProposalReport
+    added_jobs: Sequence[str] = ()
+    skipped_jobs: Sequence[str] = ()
 
 
 def group_exists(name: str) -> bool:
@@ -57,26 +62,56 @@ def change_group(request: Addition) -> None:
     group, node = request.group, local_node_name()
     stored = run_with_client(lambda cluster: checks.fetch_changeable(cluster, group, request.merged))
     before, claims = layouts.layout_of(stored.values()), run_with_client(workflow.read_claims)
-    skipped = (*(word for word in request.skipped if "/" in word), *selection.find_skipped_units(request.skipped))
-    request = replace(request, skipped=skipped)
+    request = _classify_words(request)
     profile = new_parts.inspect(request.units, request.paths, request.skipped, node, group, before, claims)
     sockets = {part.unit: part.sockets for part in profile.parts}
-    change = GroupChange(group, node, before, _edit(request, stored, profile), sockets)
-    if change.after == before:
+    job_plan, gained_jobs = _plan_jobs(request, stored, profile)
+    change = GroupChange(group, node, before, _edit(request, stored, profile, job_plan), sockets, jobs=gained_jobs)
+    if change.after == before and not gained_jobs:
         raise Refused(msg("group_change.nothing_to_do", "{group} already has this; nothing was changed", group=group))
     run_with_client(lambda cluster: checks.check_change(cluster, change))
     obstacles = data_origin.check_origin(change, stored, request.paths)
     _print_plan(request, change, stored, profile)
+    jobs.print_jobs(job_plan, request.report)
     _check_findings(request, change, profile, obstacles)
     if not _is_confirmed(request):
         return
     if run_with_client(lambda cluster: execution.gather_groups(cluster, change, request.timeout, print_message)):
-        change.after = _edit(request, stored, profile)  # Only now do all units run here, and show their links.
+        change.after = _edit(request, stored, profile, job_plan)  # All units run here now, and show their links.
     run_with_client(lambda cluster: execution.execute_change(cluster, change, request.timeout, print_message))
     flow.report_redundancy(group)
 
 
-def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServiceProfile) -> Layout:
+def _classify_words(request: Addition) -> Addition:
+    """Separate the jobs from the units and paths, and complete the names of the skipped units."""
+    (units, timers), (paths, files) = jobs.split_jobs(request.units), jobs.split_jobs(request.paths)
+    skipped, skipped_jobs = jobs.split_jobs(request.skipped)
+    skipped = [*(word for word in skipped if "/" in word), *selection.find_skipped_units(skipped)]
+    return replace(
+        request, units=units, paths=paths, skipped=skipped, added_jobs=timers + files, skipped_jobs=skipped_jobs
+    )
+
+
+def _plan_jobs(
+    request: Addition, stored: Mapping[Ref, pb.Object], profile: ServiceProfile
+) -> tuple[JobPlan, dict[str, tuple[str, ...]]]:
+    """Return the plan for the jobs of the new parts, and all jobs that the group gains by their former group."""
+
+    def list_names(group: str) -> tuple[str, ...]:
+        step = schedule_steps.list_names(group)
+        return tuple(run_with_client(lambda cluster: call_step(cluster, holder_of(stored, group), step)))
+
+    specs = {ref.group: obj.scheduled_jobs.spec for ref, obj in stored.items() if obj.HasField("scheduled_jobs")}
+    gained = {group: list_names(group) for group in specs}
+    own = {*gained.pop(request.group, ()), *specs.get(request.group, pb.ScheduledJobsSpec()).files}
+    if refused := own.intersection(request.skipped_jobs):
+        raise part_skipped_error(request.group, "--unit", min(refused))
+    known = own | ({name for spec in specs.values() for name in spec.ignored} - {*request.added_jobs})
+    plan = new_parts.find_new_jobs(profile, request.added_jobs, request.skipped_jobs, request.group, known)
+    return plan, gained | ({"": tuple(plan.names)} if plan.taken else {})
+
+
+def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServiceProfile, job_plan: JobPlan) -> Layout:
     """Return the layout after the change."""
     group, node = request.group, profile.prerequisites.source
     # A database would inherit the replica record of a deleted one that had its name.
@@ -93,6 +128,8 @@ def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServicePr
     remove_local_paths(editor.spec, request.paths)
     for name in request.skipped:
         editor.ignore(name)
+    if job_plan.taken or job_plan.ignored:
+        editor.add_jobs(job_plan)
     return editor.finish(new_parts.find_uses(layouts.units(editor.layout)) if profile.parts or request.merged else {})
 
 

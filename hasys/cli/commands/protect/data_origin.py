@@ -26,7 +26,7 @@ def check_origin(change: GroupChange, stored: Mapping[Ref, pb.Object], named: Se
 
     Raises :class:`Refused` if the group would move to this node without a reason.
     """
-    if not layouts.involves_nodes(change.before, change.after):
+    if not change.involves_nodes:
         return []
     nodes, skipped = layouts.node_names(change.before), layouts.mount_points(change.before)
     gained = effects.gained_paths(change.before, change.after)
@@ -37,6 +37,7 @@ def check_origin(change: GroupChange, stored: Mapping[Ref, pb.Object], named: Se
     active = holders[change.group]
     has_reason = (
         change.holder in holders.values()
+        or "" in change.jobs
         or layouts.added_units(change.before, change.after)
         or any(set(path_changes.sample_files(path, skipped)) - set(samples[active, path]) for path in paths)
     )

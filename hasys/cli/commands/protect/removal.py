@@ -6,14 +6,17 @@ import posixpath
 import shlex
 from collections.abc import Sequence
 
+from hasys.api.schema.kinds.scheduled_jobs import list_sources
 from hasys.api.schema.local_paths import add_local_paths
 from hasys.api.schema.node_steps import group_change_steps, service_steps
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.protect import proposal
+from hasys.cli.commands.protect.jobs import split_jobs
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import concat, msg, program_output
-from hasys.model.errors import Refused
+from hasys.model.errors import NotFound, Refused
+from hasys.model.scheduled_jobs import source_of
 from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.protection.group_change import checks, effects, execution
@@ -21,12 +24,14 @@ from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor
 from hasys.workflows.protection.group_change.layout import Layout
 from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
+from hasys.workflows.protection.jobs import remove_jobs
 
 
 def remove_parts(
     group: str, names: Sequence[str], paths: Sequence[str], timeout: float, *, dry_run: bool, yes: bool
 ) -> None:
-    """Return units to systemd, and stop replicating paths."""
+    """Return units and jobs to the node that has the data, and stop replicating paths."""
+    (names, timers), (paths, files) = split_jobs(names), split_jobs(paths)
     if relative := [path for path in paths if not posixpath.isabs(path)]:
         raise Refused(
             msg("group_change.relative_path", "--path needs an absolute path, not {path!r}", path=relative[0])
@@ -38,6 +43,16 @@ def remove_parts(
     run_with_client(lambda cluster: checks.check_change(cluster, change))
     change.sockets = {unit: _read_sockets(change.holder, unit) for unit in layouts.added_units(change.after, before)}
     _check_remaining_paths(change, units, paths)
+    if jobs := timers + files:
+        _check_jobs(change, jobs)
+        print_message(
+            msg(
+                "group_change.plan_jobs_removed",
+                "{names} will run only on {node}, wherever the group runs.",
+                names=", ".join(jobs),
+                node=change.holder,
+            )
+        )
     for line in effects.describe_effects(change, stored):
         print_message(line)
     _warn(change, units)
@@ -46,7 +61,25 @@ def remove_parts(
     if not yes:
         proposal.confirm(default=False)
     run_with_client(lambda cluster: execution.execute_change(cluster, change, timeout, print_message))
+    if jobs:
+        run_with_client(lambda cluster: remove_jobs(cluster, group, change.holder, jobs, timeout))
     print_message(msg("group_change.done", "Group {group} was changed.", group=group))
+
+
+def _check_jobs(change: GroupChange, jobs: Sequence[str]) -> None:
+    """Refuse an unknown job, and an unreachable node, on which the job would still follow the group."""
+    resources = [obj.scheduled_jobs for obj in change.before.values()]
+    known = {source_of(name) for item in resources for name in (*list_sources(item), *item.spec.ignored)}
+    if unknown := [name for name in jobs if source_of(name) not in known]:
+        raise NotFound(
+            msg(
+                "jobs.not_in_group",
+                "group {group} has no job {name}; see 'hasys get jobs'",
+                group=change.group,
+                name=unknown[0],
+            )
+        )
+    run_with_client(lambda cluster: checks.check_reachable(cluster, change))
 
 
 def _find_unit(layout: Layout, group: str, name: str) -> str:

@@ -89,11 +89,11 @@ def _find_merge_problems(objects: Mapping[Ref, pb.Object], group: str, other: st
             )
 
 
-async def check_change(cluster: Client, change: GroupChange) -> None:
-    """Raise :class:`Refused` if a node is missing, or if the cluster would reject the result."""
+async def check_reachable(cluster: Client, change: GroupChange) -> None:
+    """Raise :class:`Refused` if a node of the group cannot be called."""
     nodes, reachable = layouts.node_names(change.before), await reachable_servers(cluster)
     absent = [node for node in nodes if node not in reachable]
-    if absent and layouts.involves_nodes(change.before, change.after):
+    if absent:
         raise Refused(
             msg(
                 "group_change.node_unreachable",
@@ -103,6 +103,12 @@ async def check_change(cluster: Client, change: GroupChange) -> None:
                 group=change.group,
             )
         )
+
+
+async def check_change(cluster: Client, change: GroupChange) -> None:
+    """Raise :class:`Refused` if a node is missing, or if the cluster would reject the result."""
+    if change.involves_nodes:
+        await check_reachable(cluster, change)
     await _check_dependents(cluster, change)
     # Pruning the merged groups tells the server that their addresses and paths will be free.
     emptied = layouts.without(change.before, [ref for ref in change.before if ref.group])

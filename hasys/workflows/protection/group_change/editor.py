@@ -13,11 +13,13 @@ from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, is_pattern, parse_exclusions
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
+from hasys.model.scheduled_jobs import JobPlan
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.installation.upgrade import CHANGED_KEY
 from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
+from hasys.workflows.protection.jobs import build_resource
 from hasys.workflows.protection.service_manifest import MAX_GROUP_STOP_SECONDS, MAX_NAME_LENGTH, default_group_name
 
 _STORAGE_KINDS = ("ReplicatedDirectory", "ReplicatedVolume", "SharedDisk", "ConfigFile")
@@ -47,11 +49,7 @@ class GroupEditor:
         """Stop reporting a path or a unit. Raises :class:`Refused` if it is part of the group."""
         is_path = name.startswith("/")
         if name in layouts.units(self.layout) or (is_path and self.covers(name) and not self._is_excluded(name)):
-            command = shlex.join(["hasys", "unprotect", self._group, "--path" if is_path else "--unit", name])
-            problem = msg(
-                "group_change.skips_part", "{name} is part of {group}; to remove it, run:", name=name, group=self._group
-            )
-            raise Refused(concat(problem, "\n  ", program_output(command)))
+            raise part_skipped_error(self._group, "--path" if is_path else "--unit", name)
         (add_local_paths if is_path else add_local_units)(self.spec, [name])
 
     def add(self, objects: Iterable[pb.Object]) -> None:
@@ -71,13 +69,24 @@ class GroupEditor:
         moved = {ref: obj for ref, obj in self.layout.items() if other == (ref.group or ref.name)}
         theirs, ours = moved[group_ref(other)].group.spec, self.spec
         proofs = [ref for ref, obj in moved.items() if obj.monitor.spec.HasField("proof")]
-        self._adopt(layouts.without(moved, proofs), {}, other)
+        schedules = [ref for ref, obj in moved.items() if obj.HasField("scheduled_jobs")]
+        self._adopt(layouts.without(moved, [*proofs, *schedules]), {}, other)
+        for ref in schedules:
+            jobs, inherited = self.add_jobs(JobPlan()), moved[ref].scheduled_jobs.spec
+            for field in ("timers", "files", "crontabs", "ignored"):
+                getattr(jobs, field)[:] = list(dict.fromkeys((*getattr(jobs, field), *getattr(inherited, field))))
         add_local_paths(ours, theirs.local_paths)
         add_local_units(ours, theirs.local_units)
         ours.needs.extend(name for name in theirs.needs if name not in (self._group, *ours.needs))
         self.layout = layouts.without(self.layout, moved)
         watchers = [ref for ref, obj in self.layout.items() if obj.monitor.spec.group.name == self._group]
         self.remove([ref for ref in watchers if self._origins.get(ref) == other])
+
+    def add_jobs(self, plan: JobPlan) -> pb.ScheduledJobsSpec:
+        """Create or extend the group's ScheduledJobs, let it start last, and return its spec."""
+        obj = build_resource(self._group, [o for ref, o in self.layout.items() if ref.group == self._group], plan)
+        self.layout[ref_of(obj)] = obj
+        return obj.scheduled_jobs.spec
 
     def remove(self, refs: Collection[Ref]) -> None:
         self.layout = layouts.without(self.layout, refs)
@@ -144,6 +153,10 @@ class GroupEditor:
             # A service may listen on the group's address, or reach a merged service at that service's address.
             if other.kind in ("PostgreSQL", "VirtualIP") and ref.kind != "PostgreSQL":
                 self._start_after(ref, other)
+        if self.layout.keys() != self._before.keys() and any(
+            o.HasField("scheduled_jobs") for o in self.layout.values()
+        ):
+            self.add_jobs(JobPlan())
         remove_local_units(self.spec, units)
         self._record_for_module()
         return self.layout
@@ -215,6 +228,11 @@ class GroupEditor:
         }
         answers = self.spec.module.answers
         answers[CHANGED_KEY] = " ".join(sorted({*answers.get(CHANGED_KEY, "").split(), *changed}))
+
+
+def part_skipped_error(group: str, option: str, name: str) -> Refused:
+    problem = msg("group_change.skips_part", "{name} is part of {group}; to remove it, run:", name=name, group=group)
+    return Refused(concat(problem, "\n  ", program_output(shlex.join(["hasys", "unprotect", group, option, name]))))
 
 
 def _rebase_exclusion(item: str, prefix: str) -> str:

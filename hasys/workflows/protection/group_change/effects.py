@@ -91,7 +91,11 @@ def _describe_paths(change: GroupChange) -> Iterator[str]:
 
 
 def _local_names(layout: Layout) -> set[str]:
-    return {name for obj in layout.values() for name in (*obj.group.spec.local_paths, *obj.group.spec.local_units)}
+    return {
+        name
+        for obj in layout.values()
+        for name in (*obj.group.spec.local_paths, *obj.group.spec.local_units, *obj.scheduled_jobs.spec.ignored)
+    }
 
 
 def _describe_interruption(change: GroupChange, stored: Mapping[Ref, pb.Object]) -> Iterator[str]:

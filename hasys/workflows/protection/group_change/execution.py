@@ -37,11 +37,12 @@ class SavedChange:
     after: str
     sockets: Mapping[str, tuple[str, ...]]
     are_standbys_released: bool
+    jobs: Mapping[str, tuple[str, ...]]
 
 
 def _dump(change: GroupChange) -> str:
     before, after = layouts.encode(change.before), layouts.encode(change.after)
-    saved = SavedChange(change.holder, before, after, change.sockets, change.are_standbys_released)
+    saved = SavedChange(change.holder, before, after, change.sockets, change.are_standbys_released, change.jobs)
     return dataclass_json.encode(saved).decode()
 
 
@@ -51,7 +52,7 @@ async def find_unfinished(cluster: Client, group: str) -> GroupChange | None:
         return None
     saved: SavedChange = dataclass_json.decode(SavedChange, record.undo.encode())
     before, after = layouts.decode(saved.before), layouts.decode(saved.after)
-    return GroupChange(group, saved.holder, before, after, saved.sockets, saved.are_standbys_released)
+    return GroupChange(group, saved.holder, before, after, saved.sockets, saved.are_standbys_released, saved.jobs)
 
 
 async def is_in_effect(cluster: Client, change: GroupChange) -> bool:

@@ -157,11 +157,6 @@ def needs_restart(before: Layout, after: Layout) -> bool:
     return describe(before) != describe(after)
 
 
-def involves_nodes(before: Layout, after: Layout) -> bool:
-    """Return whether a change does more than edit settings."""
-    return before.keys() != after.keys() or needs_restart(before, after)
-
-
 def pinned(layout: Layout, node: str) -> Layout:
     """Return a copy whose groups leave ``node`` neither after a fault nor when that node shuts down."""
     result = layout_of(layout.values())

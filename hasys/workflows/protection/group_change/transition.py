@@ -25,6 +25,7 @@ from hasys.workflows.node_calls import call_step, reachable_servers
 from hasys.workflows.operations import OperationFailed, run_operation_or_raise, wait_for_stop
 from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.protection.group_change.job_transfer import JobTransfer
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.unprotect import find_holder, read_boot_units
 from hasys.workflows.wait import wait_until_gone, wait_until_running
@@ -50,6 +51,14 @@ class GroupChange:
     """The socket units of each unit that is added or removed."""
     are_standbys_released: bool = False
     """Whether no Standby has the metadata of the replicas that the change dissolves."""
+    jobs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """See :attr:`JobTransfer.jobs`."""
+
+    @property
+    def involves_nodes(self) -> bool:
+        """Whether the change does more than edit settings."""
+        has_other_parts = bool(self.jobs) or self.before.keys() != self.after.keys()
+        return has_other_parts or layouts.needs_restart(self.before, self.after)
 
 
 async def fetch_objects(cluster: Client, groups: Collection[str]) -> dict[Ref, pb.Object]:
@@ -67,7 +76,7 @@ def holder_of(objects: Mapping[Ref, pb.Object], name: str) -> str:
 
 def find_groups_elsewhere(change: GroupChange, objects: Mapping[Ref, pb.Object]) -> list[str]:
     """Return the groups that must move to the holder first."""
-    names = layouts.group_names(change.before) if layouts.involves_nodes(change.before, change.after) else []
+    names = layouts.group_names(change.before) if change.involves_nodes else []
     return [name for name in names if holder_of(objects, name) != change.holder]
 
 
@@ -85,6 +94,7 @@ class Transition:
         self._nodes = sorted(layouts.node_names(change.before), key=lambda node: node == change.holder)
         """The nodes to call, with the holder last."""
         self._absent: list[str] = []
+        self._jobs = JobTransfer(cluster, change.group, change.holder, change.jobs)
 
     async def run(self) -> None:
         """Reach the target layout, with its groups running. Raises ``HasysError``."""
@@ -92,6 +102,8 @@ class Transition:
             reachable = await reachable_servers(self._cluster)
             self._absent = [node for node in self._nodes if node not in reachable]
             self._nodes = [node for node in self._nodes if node in reachable]
+        else:
+            await self._jobs.hold()
         stored = await self._fetch_layout()
         restarts, holder = layouts.needs_restart(stored, self._target), set(self._nodes) & {self._holder}
         joining = layouts.added_units(self._source, self._target)
@@ -130,10 +142,16 @@ class Transition:
             with suppress(*([OperationFailed] if self._is_undo else [])):  # It may have failed before the change too.
                 await self._start(name)
         if not self._is_undo:
-            await wait_until_running(self._cluster, self._target.keys() - self._source.keys(), self._timeout)
+            added = [
+                ref
+                for ref, obj in self._target.items()
+                if ref not in self._source and not obj.HasField("scheduled_jobs")
+            ]
+            await wait_until_running(self._cluster, added, self._timeout)
         await self._take_over(await self._without_active(unprepared), layouts.added_units(self._source, self._target))
         await self._wait_until_failover_is_safe()
         await self._apply(self._target)
+        await (self._jobs.undo if self._is_undo else self._jobs.complete)(self._nodes)
 
     async def _continue_without_holder(self, kept: Layout) -> None:
         """Restore the groups, and start those elsewhere that need no data from the holder."""
