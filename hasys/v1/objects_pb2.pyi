@@ -5394,6 +5394,7 @@ class SystemdUnitSpec(_message.Message):
     RESTART_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    RUNS_IN_FIELD_NUMBER: _builtins.int
     unit: _builtins.str
     """The unit that runs the service itself, such as postgresql@15-main.service rather than postgresql.service."""
     on_start_failure: Global___OnFailure.ValueType
@@ -5409,6 +5410,10 @@ class SystemdUnitSpec(_message.Message):
     def restart(self) -> Global___Restart: ...
     @_builtins.property
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def runs_in(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The control groups of the containers that the unit starts, so that fencing can kill them there."""
+
     def __init__(
         self,
         *,
@@ -5419,10 +5424,11 @@ class SystemdUnitSpec(_message.Message):
         restart: Global___Restart | None = ...,
         after: _abc.Iterable[_builtins.str] | None = ...,
         on_start_failure: Global___OnFailure.ValueType = ...,
+        runs_in: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["check_interval", b"check_interval", "restart", b"restart", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "check_interval", b"check_interval", "on_start_failure", b"on_start_failure", "restart", b"restart", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout", "unit", b"unit"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "check_interval", b"check_interval", "on_start_failure", b"on_start_failure", "restart", b"restart", "runs_in", b"runs_in", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout", "unit", b"unit"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -41,6 +41,7 @@ def module_output(*argv: str) -> str:
         ("hasys.node.witness_job_step", "config operation"),
         ("hasys node job", "STEP ID COMMAND"),
         ("hasys.cli.boot_hook", "config"),
+        ("hasys.node.compose", "directory"),
         ("hasys.cli.package_hook", "config begin end pids --frontend"),
     ],
 )

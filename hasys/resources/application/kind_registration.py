@@ -49,7 +49,7 @@ def _database_requirements(resource: pb.Database) -> Requirements:
     return Requirements(services=(start,), helpers=(stop, status), cgroups=tuple(spec.runs_in))
 
 
-def _explain_not_drillable(resource: pb.Application | pb.Database) -> str:
+def explain_not_drillable(resource: pb.Application | pb.Database | pb.SystemdUnit) -> str:
     if not resource.spec.runs_in:
         return ""
     cgroups = ", ".join(resource.spec.runs_in)
@@ -72,7 +72,7 @@ APPLICATION = Implementation(
     create_drill_driver=lambda resource, context, sandbox: create_application_driver(
         context, resource.spec, sandbox.paths
     ),
-    drill_obstacle=_explain_not_drillable,
+    drill_obstacle=explain_not_drillable,
 )
 
 DATABASE = Implementation(
@@ -86,5 +86,5 @@ DATABASE = Implementation(
     create_drill_driver=lambda resource, context, sandbox: create_database_driver(
         context, resource.spec, sandbox.paths
     ),
-    drill_obstacle=_explain_not_drillable,
+    drill_obstacle=explain_not_drillable,
 )

@@ -26,7 +26,7 @@ import anyio
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.unit_status import UnitStatus
-from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.cgroup import CompositeCgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
@@ -69,7 +69,8 @@ def create_systemd_unit_driver(
     paths = replace(paths, fingerprint=command_fingerprint(objects_pb2.SystemdUnitSpec(unit=spec.unit)))
     recorded = paths.load_record().get("cgroup")
     cgroup_path = recorded if isinstance(recorded, str) else str(cgroup_root / UnitStatus({}).cgroup_path(spec.unit))
-    paths = replace(paths, cgroup=Cgroup(Path(cgroup_path)))
+    external = tuple(f"{cgroup_root}/{path.strip('/')}" for path in spec.runs_in)
+    paths = replace(paths, cgroup=CompositeCgroup(Path(cgroup_path), external))
     has_moved = last_node not in ("", context.instance.node)
     service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
     return SupervisedDriver(context, service, spec.restart)
@@ -299,7 +300,7 @@ class SystemdService(Service):
 
     async def _record_unit_cgroup(self, status: UnitStatus) -> None:
         """Record the unit's cgroup. If it has changed, notify the reconciler so that the guard's plan is updated."""
-        cgroup = Cgroup(self._cgroup_root / status.cgroup_path(self._unit))
+        cgroup = CompositeCgroup(self._cgroup_root / status.cgroup_path(self._unit), self.paths.cgroup.external_paths)
         if cgroup.path != self.paths.cgroup.path:
             self.paths = replace(self.paths, cgroup=cgroup)
             if self.paths.load_record():
@@ -459,6 +460,8 @@ class SystemdService(Service):
             error = str(e)
             if not force:
                 await signal_and_wait_for_exit(self.paths.cgroup, signal.SIGTERM, self._stop_timeout)
+        if self.paths.cgroup.external_paths and self.paths.cgroup.is_populated():  # systemd does not kill these.
+            await signal_and_wait_for_exit(self.paths.cgroup, signal.SIGKILL, DEFAULT_GRACE_SECONDS)
         if self.paths.cgroup.is_populated():
             self.paths.cgroup.kill()
             raise TemporaryError(

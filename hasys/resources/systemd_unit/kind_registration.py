@@ -5,6 +5,7 @@ from __future__ import annotations
 from hasys.api.schema.kinds import systemd_unit
 from hasys.comparison.requirements import Requirements
 from hasys.resources.application.cgroup import find_mount
+from hasys.resources.application.kind_registration import explain_not_drillable
 from hasys.resources.driver import TemporaryError
 from hasys.resources.kind_registration import (
     Implementation,
@@ -32,8 +33,9 @@ SYSTEMD_UNIT = Implementation(
         resource.status.node,
     ),
     preflight=_preflight_unit,
-    requirements=lambda resource: Requirements(units=(resource.spec.unit,)),
+    requirements=lambda resource: Requirements(units=(resource.spec.unit,), cgroups=tuple(resource.spec.runs_in)),
     may_provide=True,
+    drill_obstacle=explain_not_drillable,
     create_drill_driver=lambda resource, context, sandbox: create_systemd_unit_driver(
         context, resource.spec, sandbox.paths, find_mount(), sandbox.systemctl
     ),

@@ -162,6 +162,8 @@ def _claim_name(wanted: str, taken: set[str]) -> str:
 
 def _unit_spec(service: ServiceProfile | UnitProfile, after: list[str]) -> dict[str, Any]:
     spec: dict[str, Any] = {"unit": service.unit, "after": after}
+    if isinstance(service, UnitProfile) and service.runs_in:
+        spec["runsIn"] = list(service.runs_in)
     for field, seconds in (("startTimeout", service.start_seconds), ("stopTimeout", service.stop_seconds)):
         if seconds > DEFAULT_TIMEOUT_SECONDS:
             spec[field] = f"{seconds}s"

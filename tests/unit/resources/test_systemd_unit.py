@@ -447,3 +447,8 @@ async def test_failed_adoption_leaves_the_unit_alone(tmp_path: Path, properties:
     assert harness.condition[0] is State.FAILED
     assert has_message(harness.condition[1], code)
     assert not harness.systemd.log
+
+
+async def test_fence_covers_the_containers_of_a_unit(tmp_path: Path) -> None:
+    harness = UnitHarness(tmp_path, runs_in=["compose_shop.slice"])
+    assert CgroupTarget(f"{harness.systemd.cgroups}/compose_shop.slice") in harness.driver.fence_targets()
