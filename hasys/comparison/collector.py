@@ -15,6 +15,7 @@ from hasys.comparison.coverage import Coverage, GroupState
 from hasys.comparison.discovery import Discovery
 from hasys.comparison.examination import Examiner, Fact, References
 from hasys.comparison.group_records import GroupRecords
+from hasys.comparison.job_facts import JobFacts
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
@@ -53,6 +54,7 @@ class _RuntimeFindings:
     requirements: Requirements
     usage: processes.ProcessUsage = field(default_factory=processes.ProcessUsage)
     references: References = field(default_factory=References)
+    service_users: set[str] = field(default_factory=set)
 
 
 class Collector:
@@ -141,10 +143,18 @@ class Collector:
             discovery.add_named_directories(findings.references)
             coverage.discover(discovery, request.requirements, pids, self._clock())
         defects = self._add_projects(discovery, request)
+        jobs = None
+        if request.state or request.requirements.jobs or request.requirements.has_jobs:
+            jobs = JobFacts(name, request.requirements, examiner)
+            jobs.add_own_jobs(discovery)
+            if request.state:
+                jobs.add_unprotected_jobs(discovery, findings.service_users)
         keys = list(dict.fromkeys([*discovery.keys, *request.keys]))[:MAX_FACTS]
         examined = {key: examiner.examine(key, is_running=bool(pids)) for key in keys}
         if coverage is not None:
             examined |= {key: fact for key in keys if (fact := coverage.examine(key, examiner)) is not None}
+        if jobs is not None and request.state:
+            examined |= {key: fact for key in keys if (fact := jobs.examine(key, request.state.node)) is not None}
         facts = {key: fact for key, fact in (examined | defects).items() if fact is not None}
         return GroupResult(facts, {key: is_required for key, is_required in discovery.keys.items() if key in facts})
 

@@ -165,6 +165,14 @@ class Discovery:
         if self.has_logins:
             self._add(f"password:{name}")
 
+    def add_key(self, key: str, *, is_required: bool = True) -> None:
+        """Add one dependency, without following it."""
+        self._add(key, is_required=is_required)
+
+    def is_comparable(self, path: str) -> bool:
+        """Return whether a path is neither volatile, nor replicated, nor part of the machine's identity."""
+        return self._locate(path) is not None
+
     def _add(self, key: str, *, is_required: bool = True) -> None:
         if (key in self.keys or len(self.keys) < MAX_KEYS) and key.isprintable():
             self.keys[key] = self.keys.get(key, False) or (is_required and key not in self._shared_keys)

@@ -26,8 +26,8 @@ _COMMAND = re.compile(
 )
 _WRAPPERS = ("sudo", "runuser", "nice", "ionice", "flock", "timeout", "env", "nohup", "chronic", "xargs", "time")
 _SETTINGS_FILE = re.compile(
-    r"(?:(?:^|[\s;&|])(?:\.|source|-c)\s+|"
-    r"--(?:defaults(?:-extra)?-file|config|password-file|exclude-from)[= ]|(?<!<)<\s*)"
+    r"(?:(?:^|[\s;&|])(?:\.|source)\s+|\s-c\s+(?=\S+\.(?:conf|cnf|cfg|ini|ya?ml|toml)\b)|"
+    r"--(?:defaults(?:-extra)?-file|config|password-file|exclude-from)[= ]|<\s*(?=\S+\.sql\b))"
     r"[\"']?(/[\w./+@-]+)",
     re.MULTILINE,
 )

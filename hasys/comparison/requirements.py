@@ -55,6 +55,11 @@ class Requirements:
     """The users whose files a database replicates for hasys."""
     replicates_itself: bool = False
     """Whether a program replicates data in places that hasys does not know."""
+    jobs: tuple[str, ...] = ()
+    """The names of scheduled jobs. The lines that have the group's gate count without being named."""
+    ignored_jobs: tuple[str, ...] = ()
+    has_jobs: bool = False
+    """Whether the group has the resource that opens its gate."""
 
     def __add__(self, other: Requirements) -> Requirements:
         pairs = {field.name: (getattr(self, field.name), getattr(other, field.name)) for field in fields(self)}
@@ -69,4 +74,4 @@ class Requirements:
     @property
     def runs_programs(self) -> bool:
         """Whether there is anything to compare. A group that has only addresses and disks depends on no software."""
-        return bool(self.units or self.services or self.helpers or self.programs or self.configuration)
+        return self.has_jobs or bool(self.units or self.services or self.helpers or self.programs or self.configuration)

@@ -82,6 +82,19 @@ def describe_outside_service(group: str, unit: str, node: str, other_group: str)
     )
 
 
+def describe_outside_job(group: str, name: str, node: str) -> str:
+    """Describe a scheduled job that uses the group."""
+    return msg(
+        "difference.job_outside",
+        "the job {name} on {node} uses {group}, but does not move with it; while the group runs on {node}, add the job "
+        "there with 'hasys protect --group {group} --path {name}', or ignore it with "
+        "'hasys protect --group {group} --skip {name}'",
+        group=group,
+        name=_escape(name),
+        node=node,
+    )
+
+
 def _advise_adding(group: str, path: str, active: str) -> str:
     return msg(
         "difference.add_path",

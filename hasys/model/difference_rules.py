@@ -20,7 +20,7 @@ PRIVATE_PREFIX = "#"
 """Marks the value of a setting as a digest."""
 UNLIMITED, DEFAULT = "infinity", "default"
 NO_PASSWORD = "none"  # noqa: S105  # It stands for the lack of one.
-COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:")
+COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:", "unprotected-job:")
 """The keys of what an application has outside its group. The remedy changes the group, not a node."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""
@@ -88,6 +88,13 @@ def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") 
         return Assessment(
             _describe_project_defect(kind, name, active.node if active.attributes else standby.node), True
         )
+    if kind == "unprotected-job":
+        # Unless hasys runs the group's other jobs, the administrator may have put one on a Standby on purpose.
+        owner = active if active.attributes else standby
+        is_breaking = bool(owner["group_has_jobs"]) or not standby.attributes
+        return Assessment(coverage_advice.describe_outside_job(group, name, owner.node), is_breaking)
+    if kind == "job":
+        return _assess_job(group, active, standby)
     if not standby.attributes:
         return Assessment(msg("difference.missing", "missing on {node}", node=standby.node), not _is_empty(active))
     if not active.attributes:
@@ -181,6 +188,21 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     is_older = compare_versions(standby["version"], active["version"], upstream_only=True) < 0
     versions = _contrast_attribute("version", active, standby)
     return Assessment(msg("difference.version", "version {values}", values=versions), is_older)
+
+
+def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:
+    if active["content"] == standby["content"]:
+        node = standby.node if standby["cron"] else active.node
+        message = msg("difference.cron_disabled", "cron does not start at boot on {node}; enable it there", node=node)
+        return Assessment(message, node == standby.node)
+    message = msg(
+        "difference.job_differs",
+        "the job on {standby} is not the one on {active}; 'hasys diff {group} --fix' copies it from {active}",
+        standby=standby.node,
+        active=active.node,
+        group=group,
+    )
+    return Assessment(message, is_breaking=True)
 
 
 def _assess_user(active: NodeFact, standby: NodeFact) -> Assessment:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hasys.api.schema.kinds import scheduled_jobs
+from hasys.comparison.requirements import Requirements
 from hasys.model.scheduled_jobs import slice_name
 from hasys.resources.kind_registration import Implementation, ServiceKey
 from hasys.resources.scheduled_jobs.driver import ScheduledJobsDriver
@@ -20,5 +21,8 @@ SCHEDULED_JOBS = Implementation(
         factory.build_service_paths(context, [f"system.slice/{slice_name(context.instance.group)}"]),
         factory.systemctl,
         factory.services[OPEN_JOB_FILES](context.instance.group),
+    ),
+    requirements=lambda resource: Requirements(
+        jobs=(*resource.spec.timers, *resource.spec.files), ignored_jobs=tuple(resource.spec.ignored), has_jobs=True
     ),
 )

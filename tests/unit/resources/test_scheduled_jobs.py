@@ -7,8 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from hasys.comparison.collector import Collector, GroupRequest
+from hasys.comparison.coverage import GroupState
 from hasys.comparison.machine import Machine
+from hasys.comparison.requirements import Requirements
 from hasys.model.crontab import Crontab, mask_secrets
+from hasys.model.difference_rules import NodeFact, assess
 from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import STAMP_PREFIX, Job, JobPlan, JobScope, is_job_name
 from hasys.node.protection.job_search import find_jobs
@@ -290,3 +294,48 @@ def test_resource_starts_last_and_no_longer_ignores_an_added_job() -> None:
     assert second.scheduled_jobs.spec == pb.ScheduledJobsSpec(
         timers=["x.timer"], crontabs=["/etc/crontab"], after=["a"]
     )
+
+
+def breaking_keys(n1: Server, n2: Server, jobs: tuple[str, ...], ignored: tuple[str, ...] = ()) -> set[str]:
+    requirements = Requirements(
+        SHOP.units, managed_paths=SHOP.directories, jobs=jobs, ignored_jobs=ignored, has_jobs=True
+    )
+    keys, facts = set[str](), {}
+    for server in (n1, n2, n1):
+        state = GroupState(uid="shop", node=server.root.name, epoch=1, is_running=False)
+        request = GroupRequest(requirements, tuple(keys), state)
+        result = Collector(Machine(str(server.root)), ()).collect({"shop": request}, b"key")["shop"]
+        keys.update(result.discovered)
+        facts[server] = {key: NodeFact(state.node, fact.attributes) for key, fact in result.facts.items()}
+    return {key for key in keys if (found := assess(key, facts[n1][key], facts[n2][key])) and found.is_breaking}
+
+
+def test_comparison_reports_edited_deleted_and_new_jobs(n1: Server, n2: Server) -> None:
+    add_each_kind(n1)
+    n2.add_timer()
+    n1.files.take(jobs := n1.find().names)
+    install_definitions(n2.files, export_definitions(n1.files))
+    assert breaking_keys(n1, n2, jobs) == set()
+    n1.write("/etc/crontab", "MAILTO=dba\n" + n1.files.read("/etc/crontab"))
+    n1.files.path("/etc/cron.d/shop").unlink()
+    for server in (n1, n2):
+        server.write("/etc/cron.weekly/new", "#!/bin/sh\ndu /var/www\n")
+    edited = {"job:/etc/crontab", "job:/etc/cron.d/shop"}
+    assert breaking_keys(n1, n2, jobs) == {*edited, "unprotected-job:/etc/cron.weekly/new"}
+    install_definitions(n2.files, export_definitions(n1.files))
+    assert breaking_keys(n1, n2, jobs, ("/etc/cron.weekly/new",)) == set()
+
+
+def test_standby_needs_what_a_job_runs_but_not_what_it_backs_up(n1: Server, n2: Server) -> None:
+    n1.write("/etc/cron.d/dump", "@daily root /opt/dump.sh\n")
+    n1.write(
+        "/opt/dump.sh",
+        "#!/bin/sh\n. /etc/dump.env\nnice pack -c /etc/network/interfaces /var/www >/backup/$(date).tar\n",
+    )
+    n1.write("/usr/local/bin/pack", "#!/bin/sh\n")
+    for name in ("/etc/dump.env", "/etc/network/interfaces", "/backup/old.tar"):
+        n1.write(name, "x=1\n")
+    n1.files.take(jobs := n1.find().names)
+    install_definitions(n2.files, export_definitions(n1.files))
+    programs = {"program:/opt/dump.sh", "program:/usr/local/bin/pack"}
+    assert breaking_keys(n1, n2, jobs) == {*programs, "file:/etc/dump.env", "directory:/backup"}
