@@ -20,6 +20,8 @@ _MACHINE_PATHS = (
     "/usr/lib/modules", "/var/lib/docker/containers",
 )  # fmt: skip
 """A container that mounts one of these wants that of the machine on which it runs."""
+_OBSERVED_TREES = ("/etc", "/home", "/media", "/mnt", "/opt", "/srv", "/var/lib/docker", "/var/lib/docker/volumes")
+"""Monitoring and backup containers mount these read-only."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +106,8 @@ def find_mounted_paths(containers: Iterable[Container], volumes: Mapping[str, Ma
     for mount in (mount for container in containers for mount in container.mounts):
         source = directory_of(volumes[mount["Name"]]) if mount.get("Name") in volumes else mount.get("Source")
         path = os.path.realpath(source or "/")
-        if path != "/" and not any(is_within(path, parent) for parent in _MACHINE_PATHS):
+        is_overview = not mount["RW"] and path in _OBSERVED_TREES
+        if path != "/" and not is_overview and not any(is_within(path, parent) for parent in _MACHINE_PATHS):
             paths[path] = paths.get(path, False) or mount["RW"] or mount["Type"] == "volume"
     return paths
 

@@ -85,12 +85,19 @@ class Project:
     def find_outdated(self, containers: Sequence[Container], *, override: bool) -> list[Container]:
         """Return the containers that ``up`` may recreate, because their settings or their image have changed."""
         hashes = self.compose("config", "--hash=*", override=override, check=False).stdout.split()
-        return [
+        outdated = [
             container
             for container in containers
             if container.label("config-hash") not in hashes
             or docker.image_id(container.details["Config"]["Image"]) != container.details["Image"]
         ]
+        if outdated and not outdated[-1].label("version").startswith("1."):
+            # Later versions print a wrong hash for a service with env_file.
+            arguments = ("--dry-run", "create", "--no-build", "--pull=never", *self.services)
+            trial = self.compose(*arguments, override=override, check=False)
+            if not trial.status and "Recreate" not in trial.stdout + trial.stderr:
+                return []
+        return outdated
 
 
 def files_of(container: Container) -> tuple[str, ...]:
@@ -156,6 +163,20 @@ def restart_policy(service: Mapping[str, Any]) -> str:
     if (policy := (service.get("deploy") or {}).get("restart_policy")) is not None:
         return {"none": "no", "on-failure": "on-failure"}.get(policy.get("condition"), "always")
     return str(service.get("restart") or "no")
+
+
+def find_essential_services(config: Config) -> set[str]:
+    """Return the services that clients connect to, and the lasting ones that those depend on."""
+    services = config["services"]
+    names = [name for name, item in services.items() if item.get("ports") or item.get("network_mode") == "host"]
+    for name in names:
+        needed = services.get(name, {}).get("depends_on") or {}
+        conditions = needed if isinstance(needed, dict) else {other: {} for other in needed}
+        lasting = {
+            other for other, item in conditions.items() if item.get("condition") != "service_completed_successfully"
+        }
+        names += sorted(lasting.difference(names))
+    return set(names)
 
 
 def load(directory: str) -> Project:

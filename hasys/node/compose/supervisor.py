@@ -46,6 +46,7 @@ class _History:
 
     running_since: float | None = None
     crashing_since: float | None = None
+    next_start: float = 0.0
     stopped_run: str = ""
     """The start time of the run that the user ended."""
 
@@ -131,14 +132,18 @@ class Supervisor:
             return
         history.running_since = None
         is_wanted = container.service in self.project.services and container.service in self._config["services"]
-        has_finished = state["ExitCode"] == 0 and self._policy_of(container) not in ("always", "unless-stopped")
+        policy = self._policy_of(container)
+        is_essential = container.service in projects.find_essential_services(self._config)
+        has_finished = policy == "no" and not is_essential
+        has_finished |= state["ExitCode"] == 0 and policy not in ("always", "unless-stopped")
         if container.status != "exited" or not (is_wanted and container.is_confined) or has_finished:
             return
         if history.stopped_run == state["StartedAt"] or _was_stopped_on_request(container):
             history.stopped_run = state["StartedAt"]
             return
         history.crashing_since = now if history.crashing_since is None else history.crashing_since
-        if now - history.crashing_since > CRASH_LIMIT_SECONDS:
+        keeps_crashing = now - history.crashing_since > CRASH_LIMIT_SECONDS
+        if keeps_crashing and is_essential:
             raise Refused(
                 msg(
                     "compose.keeps_crashing",
@@ -147,6 +152,9 @@ class Supervisor:
                     container=container.id[:12],
                 )
             )
+        if now < history.next_start:
+            return
+        history.next_start = now + (STABLE_SECONDS if keeps_crashing else BUSY_SECONDS)
         log.warning("restarting %s, which exited with status %s", container.service, state["ExitCode"])
         self._changed_at = now
         if (result := docker.run("start", container.id, check=False)).status:

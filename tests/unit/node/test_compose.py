@@ -19,7 +19,7 @@ from hasys.node.compose.project import Project
 from hasys.util import commands, docker
 from tests.support.messages import pattern
 
-CONFIG = {"services": {"web": {"restart": "always"}}}
+CONFIG = {"services": {"web": {"restart": "always", "ports": ["80:80"]}}}
 VOLUME = "a" * 64
 
 
@@ -100,6 +100,20 @@ def test_crashing_container_is_restarted_until_the_limit(project: Project, daemo
     assert daemon.changes == ["start", "start"]
     with pytest.raises(Refused, match=pattern("compose.keeps_crashing")):
         watcher.step(130)
+
+
+@pytest.mark.parametrize(("policy", "starts"), [("always", 3), ("no", 0)])
+def test_broken_helper_does_not_fail_the_project(
+    project: Project, daemon: FakeDocker, monkeypatch: pytest.MonkeyPatch, policy: str, starts: int
+) -> None:
+    config = {"services": {"web": {"restart": policy}}}
+    other = daemon.container | {"Id": "2", "State": {"Status": "running", "Running": True}}
+    monkeypatch.setattr(Project, "read_config", lambda _: config)
+    monkeypatch.setattr(supervisor, "list_containers", lambda _: [Container(daemon.container), Container(other)])
+    watcher = supervisor.Supervisor(project, config, 0)
+    for now in (0, 130, 140, 200):
+        watcher.step(now)
+    assert daemon.changes == ["start"] * starts
 
 
 def test_stopped_container_stays_stopped(project: Project, daemon: FakeDocker) -> None:
