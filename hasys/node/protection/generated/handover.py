@@ -14,9 +14,17 @@ from hasys.node.compose import layers, lifecycle
 from hasys.node.compose import project as projects
 from hasys.node.compose.containers import list_containers
 from hasys.node.protection.generated import start_lines
+from hasys.node.protection.generated.offers import find_origin
 from hasys.node.protection.generated.project_unit import read_directory
 from hasys.node.protection.generated.running_programs import list_wrappers
-from hasys.node.protection.generated.unit_files import ORIGIN_DIR, Origin, environment_file, read_origin, read_unit
+from hasys.node.protection.generated.unit_files import (
+    ORIGIN_DIR,
+    Origin,
+    environment_file,
+    read_origin,
+    read_unit,
+    save_origin,
+)
 from hasys.node.protection.programs import QUERY_TIMEOUT_SECONDS, show_unit, systemctl
 from hasys.util import commands, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
@@ -36,7 +44,8 @@ def take_over(unit: str) -> None:
     """If the unit is generated, disable what started its program or project before, and stop that."""
     if not (text := read_unit(unit)):
         return
-    origin = read_origin(unit) or Origin()
+    if (origin := read_origin(unit)) is None:  # An administrator may have set up this Standby like the first node.
+        save_origin(unit, origin := find_origin(unit, text))
     for line in origin.lines:
         start_lines.disable(line)
     if read_directory(text):
@@ -143,7 +152,7 @@ def _run_until_reboot(unit: str, text: str, line: start_lines.StartLine) -> None
         replace_file(systemd.RUNTIME_DIR / unit, text.encode(), PUBLIC_MODE, durable=False)
         return
     # The unit may be the reason for a rollback.
-    settings = (f"User={line.user}", f"WorkingDirectory={line.directory}", f"EnvironmentFile={environment_file(unit)}")
+    settings = (f"User={line.user}", f"WorkingDirectory={line.directory}")
     options = ("--service-type=exec", "--remain-after-exit", *(f"--property={setting}" for setting in settings))
     command = ("/bin/bash", "-c", line.command.replace("$", "$$"))
     commands.run(

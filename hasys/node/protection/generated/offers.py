@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cache
 
 from hasys.linux import procfs
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.compose import slice_of, unit_of
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
@@ -25,7 +25,7 @@ from hasys.node.protection import processes
 from hasys.node.protection.generated import program_unit, project_unit, running_programs, start_lines
 from hasys.node.protection.generated.running_programs import RC_LOCAL_UNIT, Program
 from hasys.node.protection.generated.start_lines import EXACT, Expansion
-from hasys.node.protection.generated.unit_files import GeneratedUnit, read_origin
+from hasys.node.protection.generated.unit_files import GeneratedUnit, Origin, read_origin
 from hasys.node.protection.programs import show_unit
 from hasys.util import docker, systemd
 from hasys.util.files import read_or_empty
@@ -135,6 +135,26 @@ def generate(offers: Sequence[Offer], skipped: Collection[str]) -> list[Generate
     ]
 
 
+def find_origin(unit: str, text: str) -> Origin:
+    """Find what else starts the program or project of a unit that another node has generated."""
+    lines = [start_lines.expand(line) for line in start_lines.list_lines() if not line.is_periodic]
+    if directory := project_unit.read_directory(text):
+        starts = [line for line in lines if _starts_project(line, os.path.realpath(directory))]
+        origin = project_unit.describe_origin(starts, [*_find_compose_units(unit, os.path.realpath(directory))])
+    else:
+        argv, directory = program_unit.read_command(unit, text)
+        starts = find_starts(Program(0, argv, "", directory), lines)
+        twins = (
+            (item.pid, procfs.started_at(item.pid) or 0)
+            for item in running_programs.list_programs()
+            if (item.find_command(), *item.argv[1:]) == argv and item.directory == directory
+        )
+        origin = Origin(tuple(start.line for start in starts), process=next(twins, ()))
+    if reason := next(program_unit.check_lines(starts), ""):
+        raise Refused(concat(unit, ": ", reason))
+    return origin
+
+
 def _is_unused(unit: str) -> bool:
     """Return whether a name is free. A unit that a killed command has left behind may be replaced."""
     status = show_unit(unit)
@@ -152,7 +172,7 @@ def _offer_projects(lines: Sequence[Expansion]) -> Iterator[Offer]:
         listeners = {*(port for item in own for port in item.published_ports), *_find_listeners(hosted)}
         starts = [line for line in lines if not line.line.is_periodic and _starts_project(line, directory)]
         if re.fullmatch(r"[\w-]+", name, re.ASCII) and _is_unused(unit_of(name)):
-            units = [*_find_compose_units(name, directory)]
+            units = [*_find_compose_units(unit_of(name), directory)]
             yield Offer(name, unit_of(name), tuple(sorted(listeners)), starts, containers=own, replaced=units)
 
 
@@ -160,9 +180,9 @@ def _starts_project(line: Expansion, directory: str) -> bool:
     return directory in line.directories and bool(_COMPOSE_START.search(" ".join(line.words)))
 
 
-def _find_compose_units(name: str, directory: str) -> Iterator[UnitStatus]:
+def _find_compose_units(unit: str, directory: str) -> Iterator[UnitStatus]:
     files = (*systemd.UNIT_DIR.glob("*.service"), *systemd.UNIT_DIR.glob("*.wants/*.service"))
-    names = {file.name for file in files if re.search(rb"docker|\.sh\b", read_or_empty(file))} - {unit_of(name)}
+    names = {file.name for file in files if re.search(rb"docker|\.sh\b", read_or_empty(file))} - {unit}
     for status in map(show_unit, sorted(names)):
         command = "\n".join(re.findall(r"argv\[\]=(.*?) ; ", status["ExecStart"]))
         line = start_lines.StartLine("", 0, "", command, directory=status["WorkingDirectory"].lstrip("!-") or "/")

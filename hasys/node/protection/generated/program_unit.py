@@ -6,6 +6,7 @@ import grp
 import os
 import pwd
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -17,6 +18,7 @@ from hasys.node.protection.generated.running_programs import CRON_UNITS, RC_LOCA
 from hasys.node.protection.generated.start_lines import Expansion
 from hasys.node.protection.generated.unit_files import HEADER, GeneratedUnit, Origin, environment_file, quote_argument
 from hasys.util import systemd
+from hasys.util.files import read_or_empty
 
 _SESSION_VARIABLE = re.compile(
     r"_|(OLD)?PWD|SHLVL|TERM|TERMCAP|STY|WINDOW|TMUX(_PANE)?|DISPLAY|XAUTHORITY|MAIL|LS_COLORS|PS1|COLUMNS|LINES|MOTD_SHOWN"
@@ -77,6 +79,15 @@ def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> Generate
         environment=select_environment(program) | secrets,
         programs=(command,),
     )
+
+
+def read_command(unit: str, text: str) -> tuple[tuple[str, ...], str]:
+    """Return the command line and the working directory in the text of an installed unit."""
+    settings = dict(re.findall(r"^(\w+)=(.*)", text.replace("%%", "%"), re.MULTILINE))
+    hidden = re.findall(r'^(ARGUMENT_\d+)="(.*)"$', os.fsdecode(read_or_empty(environment_file(unit))), re.MULTILINE)
+    values = {f"${{{name}}}": re.sub(r"\\(.)", r"\1", value) for name, value in hidden}
+    words = shlex.split(settings["ExecStart"].rstrip("\\"))
+    return tuple(values.get(word, word.replace("$$", "$")) for word in words), settings.get("WorkingDirectory", "/")
 
 
 def indent(text: str) -> str:

@@ -9,6 +9,7 @@ import pwd
 import re
 import shlex
 import shutil
+import stat
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
@@ -71,6 +72,7 @@ def derive(
     )
     warnings = (
         *layer_findings.warnings,
+        *_check_write_access(project, list_paths(containers)),
         *(
             msg(
                 "compose.foreign_volume",
@@ -99,20 +101,23 @@ def derive(
     plugins = [item["Path"] for item in info.get("ClientInfo", {}).get("Plugins") or () if item["Name"] == "compose"]
     names = ("docker", "dockerd", *(plugins if project.uses_plugin else ["docker-compose"]))
     programs = tuple(filter(None, (shutil.which(name, path=docker.ENVIRONMENT["PATH"]) for name in names)))
-    origin = Origin(
-        lines=tuple(start.line for start in starts),
-        units=tuple(status["Id"] for status in units),
-        enabled_units=tuple(status["Id"] for status in units if status["UnitFileState"] == "enabled"),
-    )
     return GeneratedUnit(
         unit=unit_of(project.name),
         text=_render(project, programs, stop_seconds(running)),
-        origin=origin,
+        origin=describe_origin(starts, units),
         findings=Findings(obstacles, warnings),
         notes=(note,),
         project=project,
         images=list_images(project, [item for item in containers if item.service in config["services"]]),
         programs=programs,
+    )
+
+
+def describe_origin(starts: Sequence[Expansion], units: Sequence[UnitStatus]) -> Origin:
+    return Origin(
+        lines=tuple(start.line for start in starts),
+        units=tuple(status["Id"] for status in units),
+        enabled_units=tuple(status["Id"] for status in units if status["UnitFileState"] == "enabled"),
     )
 
 
@@ -165,22 +170,12 @@ def _find_refusals(project: Project, cgroup_driver: str, starts: Sequence[Expans
 
 def _choose_home(project: Project, running: Sequence[Container]) -> tuple[Project, list[Container]]:
     """Find the meaning of ``~`` with which the files give the running containers. Also return those that differ."""
-    changed = _find_changed(project, running)
+    changed = project.find_outdated(running, override=False)
     with suppress(KeyError):
         other = replace(project, home=pwd.getpwuid(os.stat(project.directory).st_uid).pw_dir)
-        if changed and other != project and not _find_changed(other, running):
+        if changed and other != project and not other.find_outdated(running, override=False):
             return other, []
     return project, changed
-
-
-def _find_changed(project: Project, running: Sequence[Container]) -> list[Container]:
-    changed = project.find_outdated(running, override=False)
-    if changed and not running[-1].label("version").startswith("1."):
-        # Later versions print a wrong hash for a service with env_file.
-        trial = project.compose("--dry-run", "create", "--no-build", "--pull=never", *project.services, check=False)
-        if not trial.status and "Recreate" not in trial.stdout + trial.stderr:
-            return []
-    return changed
 
 
 def _check_changes(project: Project, changed: Sequence[Container]) -> Iterator[str]:
@@ -292,6 +287,17 @@ def _check_owners(project: Project) -> Iterator[str]:
                     command=shlex.join(("chown", "root:", project.directory, *project.files)),
                 )
                 return
+
+
+def _check_write_access(project: Project, paths: dict[str, bool]) -> Iterator[str]:
+    files = [os.path.realpath(path) for path in (project.directory, *project.files)]
+    writable = [path for path in paths if paths[path]]
+    if any(is_within(path, writable) or os.stat(path).st_mode & stat.S_IWOTH for path in files):
+        yield msg(
+            "compose.writable_project",
+            "a container or any user can change the Compose files in {path}, which hasys applies as root at each start",
+            path=project.directory,
+        )
 
 
 def _check_layers(running: Sequence[Container], skipped: Collection[str]) -> Findings:

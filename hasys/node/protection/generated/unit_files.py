@@ -64,8 +64,7 @@ def environment_file(unit: str) -> Path:
 
 def install(generated: GeneratedUnit) -> None:
     """Write the files of a unit on this machine. Nothing is started, stopped or disabled."""
-    ORIGIN_DIR.mkdir(mode=0o700, exist_ok=True)
-    replace_file(ORIGIN_DIR / generated.unit, dataclass_json.encode(generated.origin))
+    save_origin(generated.unit, generated.origin)
     replace_file(systemd.UNIT_DIR / generated.unit, generated.text.encode(), PUBLIC_MODE, policy_label=True)
     if generated.project:
         projects.save(generated.project)
@@ -82,7 +81,11 @@ def read_unit(unit: str) -> str:
     return text if text.startswith(HEADER) else ""
 
 
+def save_origin(unit: str, origin: Origin) -> None:
+    ORIGIN_DIR.mkdir(mode=0o700, exist_ok=True)
+    replace_file(ORIGIN_DIR / unit, dataclass_json.encode(origin))
+
+
 def read_origin(unit: str) -> Origin | None:
-    """Return the record of a unit, if this is the machine on which it was generated."""
     saved = read_or_empty(ORIGIN_DIR / unit)
     return dataclass_json.decode(Origin, saved) if saved else None
