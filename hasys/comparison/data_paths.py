@@ -41,7 +41,11 @@ _MAIL_DIRECTORIES = (
     "/var/spool/mqueue-client", "/var/spool/clientmqueue", "/var/spool/nullmailer", "/var/spool/dma",
 )  # fmt: skip
 _MAIL_SERVERS = ("postfix", "exim", "sendmail", "opensmtpd", "dovecot", "courier")
-_BACKUP = re.compile(r"[/._-](backups?|dumps?)(/|[._-][^/]*/)|[._-](bak|old|orig)[\d._-]*(/|$)", re.IGNORECASE)
+_BACKUP = re.compile(
+    r"[/._-](backups?|dumps?)(/|[._-][^/]*/)|[._-](bak|old|orig)[\d._-]*(/|$)|"
+    r"\.(sql|dump)(\.(gz|xz|bz2|zst))?$",
+    re.IGNORECASE,
+)
 _SHARED_DIRECTORY = re.compile(
     r"/(etc|home(/[^/]+)?|media|mnt|opt|root|srv|usr(/local)?(/(share|etc|s?bin|lib|var))?|"
     r"var(/(cache/[^/]+|lib(/private)?|local|opt|spool))?)?"
@@ -61,6 +65,7 @@ class DataScope:
     def __init__(self, managed: Collection[str], ignored: Collection[str] = (), root: str = "") -> None:
         """``root`` is the directory that stands for ``/``."""
         self.root, self._managed = root, managed
+        self._last_directory = "", False
         mounts = {
             mount.point.removeprefix(root) or "/": mount
             for mount in parse_mountinfo(read_virtual_file(MOUNTINFO_PATH))
@@ -86,7 +91,9 @@ class DataScope:
     def contains_file(self, path: str) -> bool:
         """Return whether a file can be lasting data, judging by its path alone."""
         directory, name = os.path.split(path)
-        return self.contains_directory(directory) and not (
+        if directory != self._last_directory[0]:  # A search asks about many files of one directory in a row.
+            self._last_directory = directory, self.contains_directory(directory)
+        return self._last_directory[1] and not (
             _TRANSIENT_FILE.fullmatch(name)
             or _CACHE_PARENT.fullmatch(directory)
             or f"{path}/".startswith(self._excluded)

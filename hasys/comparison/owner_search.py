@@ -14,7 +14,7 @@ from hasys.comparison import processes
 from hasys.comparison.data_paths import DataScope
 from hasys.comparison.machine import read_virtual_file
 
-MAX_ENTRIES, MAX_DIRECTORY_ENTRIES = 20_000, 500
+MAX_ENTRIES, MAX_DIRECTORY_ENTRIES = 10_000, 500
 """The number of entries that one search examines in all, and in each directory."""
 _SOFTWARE = re.compile(r"/etc|/root|/usr/(?!local$)[^/]+|.*/(node_modules|(site|dist)-packages|vendor)")
 _GENERIC_USERS = ("root", "nobody", "daemon")

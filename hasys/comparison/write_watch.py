@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 UNKNOWN_WRITER = ""
 """Stands for the group of a process that has exited and has no living ancestor in a group."""
-CPU_SHARE, CPU_BURST_SECONDS = 0.004, 0.2
+CPU_SHARE, CPU_BURST_SECONDS = 0.003, 0.1
 """The share of a core that the watch may use on average, and the time that it may use in advance."""
 MARK_SECONDS = 10.0
 """The interval at which new mounts and mount namespaces are added."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 import stat
+import time
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
@@ -17,6 +18,8 @@ SETTLE_SECONDS = 20.0
 """A file that disappears within this time was temporary."""
 SEARCH_SECONDS, EARLY_SEARCH_SECONDS = 300.0, 120.0
 """The interval between searches by owner, and the interval after the watch has lost events."""
+SEARCH_CPU_SHARE = 0.0005
+"""The share of a core for the searches of one group. A slow search is repeated less often."""
 MAX_PATHS, MAX_PENDING = 30, 2000
 _TIMESTAMP_TOLERANCE_SECONDS = 2.0
 
@@ -32,7 +35,7 @@ class WrittenDataTracker:
         self.has_lost_events = False
         self._record = record
         self._pending: dict[str, float] = {}
-        self._searched_at = -math.inf
+        self._searched_at, self._search_cost = -math.inf, 0.0
 
     def note_writes(self, scope: DataScope, files: Mapping[str, float]) -> None:
         """Note when the group wrote these files."""
@@ -56,13 +59,16 @@ class WrittenDataTracker:
         self._note_owned(scope, owned, now)
 
     def is_search_due(self, now: float) -> bool:
-        return abs(now - self._searched_at) >= (EARLY_SEARCH_SECONDS if self.has_lost_events else SEARCH_SECONDS)
+        interval = EARLY_SEARCH_SECONDS if self.has_lost_events else SEARCH_SECONDS
+        return abs(now - self._searched_at) >= max(interval, self._search_cost / SEARCH_CPU_SHARE)
 
     def search(self, scope: DataScope, now: float) -> None:
         """Note the files of the group's own users that have changed since the group started."""
         self._searched_at, self.has_lost_events = now, False
         if now != self._record.running_since:  # Otherwise the group has just started, and no file is new.
+            started = time.thread_time()
             self._note_owned(scope, owner_search.search(scope, self.exclusive_uids), now)
+            self._search_cost = time.thread_time() - started
 
     def _note_owned(self, scope: DataScope, files: Iterator[tuple[str, os.stat_result]], now: float) -> None:
         """Note files unless they look like the result of ``cp -a`` or ``chown``, which keep old modification times."""
