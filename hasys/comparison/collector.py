@@ -140,7 +140,7 @@ class Collector:
         discovery.add_references(findings.references)
         coverage = self._coverages[request.state.uid] if request.state else None
         if coverage is not None:
-            discovery.add_named_directories(findings.references)
+            discovery.note_named_places(findings.references)
             coverage.discover(discovery, request.requirements, pids, self._clock())
         defects = self._add_projects(discovery, request)
         jobs = None
@@ -178,11 +178,13 @@ class Collector:
         """
         command = [
             *("timeout", "--signal=KILL", str(_READ_TIMEOUT_SECONDS)),
-            *("grep", "--recursive", "--no-filename", "--no-messages", "--binary-files=without-match"),
+            *("find", "-H", *(self._machine.root + path for path in sorted(paths))),
+            # A site or a module counts only through the link that enables it.
+            *("(", "-name", "*-available", "-o", "-name", ".hasys", ")", "-prune", "-o", "-xtype", "f", "-exec"),
+            *("grep", "--no-filename", "--no-messages", "--binary-files=without-match"),
             *("--devices=skip", "--max-count=2000", "--exclude=*~", "--exclude=*.dpkg-*", "--exclude=*.bak"),
             *("--exclude=*.rpmnew", "--exclude=*.rpmsave"),
-            *("--invert-match", "--regexp=^[[:space:]]*\\([#;]\\|$\\)", "--"),
-            *(self._machine.root + path for path in sorted(paths)),
+            *("--invert-match", "--regexp=^[[:space:]]*\\([#;]\\|$\\)", "--", "{}", "+"),
         ]
         output, timeout = b"", 2 * _READ_TIMEOUT_SECONDS  # timeout(1) ends grep first, which keeps partial output.
         with contextlib.suppress(OSError):

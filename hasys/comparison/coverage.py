@@ -15,6 +15,7 @@ from hasys.comparison.group_records import GroupRecord
 from hasys.comparison.later_accounts import AccountTracker
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.requirements import Requirements
+from hasys.comparison.used_services import ServiceTracker
 from hasys.comparison.written_data import MAX_PATHS, WrittenDataTracker
 from hasys.model.value_class import value_class
 
@@ -49,6 +50,8 @@ class Coverage:
         """The cgroups whose writes must be watched now."""
         self._machine, self._record, self._own_paths = machine, record, own_paths
         self._data, self._accounts = WrittenDataTracker(record), AccountTracker(machine, record)
+        self._services = ServiceTracker(machine, record)
+        self._is_stateless = True
         self._ignored: tuple[str, ...] = ()
         self._uids: set[int] = set()
 
@@ -88,6 +91,17 @@ class Coverage:
                 discovery.keys[f"data:{path}"] = True
         for name in self._accounts.list_users(has_logins=discovery.has_logins):
             discovery.add_account(name)
+        self._is_stateless = all(is_below(path, "/etc") for path in requirements.managed_paths)
+        if state.is_running and pids and requirements.units:
+            self._services.update(pids, frozenset(discovery.endpoint_lines), now)
+        record.services = tuple(
+            unit
+            for unit in record.services
+            if unit not in (*requirements.units, *state.local_units)
+            # hasys runs the group's database without its unit.
+            if not (requirements.replicating_users and unit.startswith("postgresql"))
+        )
+        discovery.keys |= {f"service:{unit}": True for unit in record.services}
 
     def _inspect(self, discovery: Discovery, requirements: Requirements, pids: Sequence[int], now: float) -> None:
         machine, record, data, scope = self._machine, self._record, self._data, self._scope
@@ -100,7 +114,7 @@ class Coverage:
         if data.is_search_due(now):
             data.search(scope, now)
         data.note_open_files(scope, files, now)
-        self._accounts.find_owners(requirements.managed_paths, running, now)
+        self._accounts.find_owners(requirements.managed_paths, running, now, has_logins=discovery.has_logins)
         named = {
             path
             for path, uid in discovery.named_directories.items()
@@ -117,10 +131,20 @@ class Coverage:
         kind, _, name = key.partition(":")
         if kind == "data":
             return Fact(self._describe_data(name, examiner))
+        if kind == "service":
+            return Fact(self._describe_service(name))
         account = (self._record.accounts or {}).get(name)
         if kind == "password" and account and account.changed and (fact := examiner.examine(key, is_running=False)):
             return Fact({**fact.attributes, "changed": str(account.changed)})
         return None
+
+    def _describe_service(self, unit: str) -> dict[str, str]:
+        attributes = {}
+        if unit in self._record.services:
+            attributes = {"used": self.state.node, "group": self.state.unit_groups.get(unit, "")}
+        if self._is_stateless and self._services.is_running(unit):  # A proxy can have a backend on every node.
+            attributes["available"] = "yes"
+        return attributes
 
     def _describe_data(self, path: str, examiner: Examiner) -> dict[str, str]:
         record = self._record

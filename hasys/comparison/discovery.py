@@ -81,6 +81,7 @@ class Discovery:
         """The paths in /etc that were not entered because hasys replicates them."""
         self.named_directories: dict[str, int] = {}
         """The owner of each directory that the configuration names and that no package provides."""
+        self.endpoint_lines: set[str] = set()
         self.unit_uids: set[int] = set()
         self.has_logins = False
         """Whether a service can check the passwords of system users."""
@@ -150,8 +151,9 @@ class Discovery:
         for name in references.users:
             self._add_user(name)
 
-    def add_named_directories(self, references: References) -> None:
-        """Note the directories that a configuration names."""
+    def note_named_places(self, references: References) -> None:
+        """Note the directories and the local endpoints that a configuration names."""
+        self.endpoint_lines.update(references.endpoint_lines)
         for location in map(self._locate, references.paths):
             if location is not None and location.entry is not None and location.is_directory:
                 path = location.path
@@ -371,7 +373,7 @@ class Discovery:
             content = self._examiner.read_content(path, location)
             self.add_references(content.references, depth, only_etc=bool(content.interpreter))
             if not content.interpreter and is_below(path, "/etc", "/usr/local/etc"):
-                self.add_named_directories(content.references)
+                self.note_named_places(content.references)
         elif location.is_directory and path != "/etc" and not _SHARED_DIRECTORIES.match(path):
             self._add(f"directory:{path}")
             for file in self._walk(path):

@@ -46,6 +46,7 @@ _NAMED_SETTINGS_FILE = re.compile(r".*\.(conf|cnf|cfg|cf|ini|env|ya?ml|toml|prop
 """The files whose lines begin with names. In another file, the first word of a line could be a secret."""
 _LOCALE = re.compile(r"\b[a-z]{2}_[A-Z]{2}\.[\w-]+")
 _HOST_NAME = re.compile(r"[A-Za-z][\w.-]{1,80}")
+_ENDPOINT = re.compile(r"localhost|127\.|::1|/run/|sock|unix:")
 _MAX_WORDS = 2000
 _MAX_MISSING_LIBRARIES = 10
 
@@ -67,13 +68,16 @@ class References:
     words: frozenset[str] = frozenset()
     """The words that could be host names."""
     users: tuple[str, ...] = ()
+    endpoint_lines: tuple[str, ...] = ()
+    """The lines that could name a local port or a Unix socket."""
 
     @staticmethod
     def of(lines: list[str]) -> References:
         text, settings = "\n".join(lines), parse_settings(lines)
         users = (value.strip("'\"").partition(" ")[0] for name in ("user", "User") for value in settings.get(name, ()))
         words = frozenset(list(dict.fromkeys(_HOST_NAME.findall(text)))[:_MAX_WORDS])
-        return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users))
+        endpoints = tuple(line for line in lines if _ENDPOINT.search(line))
+        return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users), endpoints)
 
 
 @value_class

@@ -55,12 +55,16 @@ class AccountTracker:
         if accounts:  # After a failed read, every user would seem to be new.
             self._record.accounts = accounts
 
-    def find_owners(self, managed: Collection[str], uids: Collection[int], now: float) -> None:
+    def find_owners(self, managed: Collection[str], uids: Collection[int], now: float, *, has_logins: bool) -> None:
         """Record who owns something in the managed paths, or has a process with one of the ``uids``."""
         accounts, rows = self._record.accounts or {}, list(_read_rows(self._machine, "/etc/passwd"))
         owners, ids = {*self._record.owners}, {str(uid) for uid in uids}
         owners.update(row[0] for row in rows if is_below(row[5], *managed))
-        has_candidates = any(account.changed and name not in owners for name, account in accounts.items())
+        has_candidates = any(
+            account.is_new or (has_logins and account.digest)
+            for name, account in accounts.items()
+            if name not in owners
+        )
         if managed and has_candidates and abs(now - self._scanned_at) >= self._scan_interval:
             if self._scanned_at > -math.inf:
                 self._scan_interval = min(2 * self._scan_interval, MAX_SCAN_SECONDS)

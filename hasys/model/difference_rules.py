@@ -82,8 +82,7 @@ def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") 
     if kind == "data":
         return _assess_data(group, name, active, standby)
     if kind == "service":
-        user = active if active.attributes else standby
-        return Assessment(coverage_advice.describe_outside_service(group, name, user.node, user["group"]), True)
+        return _assess_service(group, name, active, standby)
     if kind in ("layer", "compose"):
         return Assessment(
             _describe_project_defect(kind, name, active.node if active.attributes else standby.node), True
@@ -221,6 +220,14 @@ def _assess_password(active: NodeFact, standby: NodeFact) -> Assessment:
     node = active.node if ours > theirs else standby.node
     message = msg("difference.password_changed", "the password was last changed on {node}", node=node)
     return Assessment(message, ours > theirs)
+
+
+def _assess_service(group: str, unit: str, active: NodeFact, standby: NodeFact) -> Assessment | None:
+    user = active if active["used"] else standby
+    if not user["used"]:
+        return None
+    message = coverage_advice.describe_outside_service(group, unit, user.node, user["group"])
+    return Assessment(message, not (active["available"] and standby["available"]))
 
 
 def _assess_data(group: str, path: str, active: NodeFact, standby: NodeFact) -> Assessment:

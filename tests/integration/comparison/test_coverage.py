@@ -15,10 +15,12 @@ import pytest
 
 from hasys.api.schema import differences, local_paths
 from hasys.api.server import difference_updates
+from hasys.comparison import local_servers, processes
 from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.coverage import GroupState
 from hasys.comparison.later_accounts import MAX_SCAN_SECONDS
 from hasys.comparison.machine import Account, Accounts, Machine
+from hasys.comparison.requirements import Requirements
 from hasys.comparison.write_watch import WriteWatch
 from hasys.reconciler.monitoring.fact_reporter import _report
 from hasys.v1 import objects_pb2 as pb
@@ -171,6 +173,26 @@ def test_group_without_replicated_data_is_left_alone(pair: Pair) -> None:
     pair.write_on_both("/etc/app/conf.d/wiki.conf", "root /data/wiki;\n")
     pair.n1.write("/data/wiki/index.html", "wiki")
     (pair.n2.root / "data/wiki").mkdir(parents=True)
+    assert pair.compare() == {}
+
+
+@pytest.mark.parametrize(("managed", "is_breaking"), [(("/etc/web", "/srv/data"), True), (("/etc/web",), False)])
+def test_service_behind_an_enabled_site(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, managed: tuple[str, ...], is_breaking: bool
+) -> None:
+    """The service runs on both nodes, which is enough only for a group without data."""
+    monkeypatch.setattr(processes, "find_processes", lambda machine, cgroups: [1])
+    monkeypatch.setattr(local_servers, "find_used_units", lambda pids, lines: {"php.service": ""} if lines else {})
+    pair.requirements = replace(SERVICE, managed_paths=managed)
+    pair.n1.write("/etc/web/sites-available/shop", "fastcgi_pass unix:/run/php.sock;\n")
+    assert pair.compare() == {}
+    (pair.n1.root / "etc/web/shop").symlink_to("sites-available/shop")
+    assert list(pair.compare()) == ["service:php.service"] * is_breaking
+    pair.n1.restart()
+    pair.group.status.assignment.node = "n2"
+    pair.compare()
+    assert "'hasys protect php.service --group shop'" in differences.evaluate(pair.group)[0].message
+    pair.requirements += Requirements(units=("php.service",))
     assert pair.compare() == {}
 
 
