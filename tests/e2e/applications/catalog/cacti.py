@@ -9,6 +9,13 @@ cacti cacti/webserver select apache2
 cacti cacti/mysql/app-pass password {PASSWORD}
 cacti cacti/app-password-confirm password {PASSWORD}"""
 _SETUP = f"""
+cd /usr/share/cacti
+php cli/import_package.php --filename=$PWD/site/install/templates/Local_Linux_Machine.xml.gz
+template=$(mariadb cacti -Nse "select id from host_template where name like 'Local Linux%'")
+php cli/add_device.php --description=server --ip=127.0.0.1 --template=$template --version=0 --avail=none
+graph=$(mariadb cacti -Nse "select id from graph_templates where name like '%Load Average'")
+php cli/add_graphs.php --host-id=1 --graph-type=cg --graph-template-id=$graph
+chown -R www-data /var/log/cacti
 runuser -u www-data -- php /usr/share/cacti/site/poller.php --force
 ls /var/lib/cacti/rra/*.rrd
 {cron_file("graph-list", "www-data", "php /usr/share/cacti/cli/add_graphs.php --list-hosts >/dev/null")}
@@ -28,4 +35,4 @@ class Cacti(Application):
 
     def verify(self, key):
         assert f">{key}<" in self.browser.get("/cacti/sites.php")
-        assert '"Date"' in self.browser.get("/cacti/graph_xport.php?local_graph_id=1&rra_id=0")
+        assert "last_update" in self.browser.get("/cacti/data_sources.php?action=ds_edit&id=1&info=1")  # Reads an RRD.

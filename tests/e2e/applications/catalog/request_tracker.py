@@ -22,7 +22,9 @@ _REST = "/rt/REST/1.0"
 
 class RequestTracker(Application):
     software = Software(
-        ["postgresql apache2 libapache2-mod-fcgid", "rt5-db-postgresql rt5-apache2 request-tracker5"], _SETUP, _ANSWERS
+        ["postgresql apache2 libapache2-mod-fcgid libfcgi-perl", "rt5-db-postgresql rt5-apache2 request-tracker5"],
+        _SETUP,
+        _ANSWERS,
     )
 
     def log_in(self):

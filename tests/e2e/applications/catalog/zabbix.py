@@ -11,7 +11,7 @@ systemctl kill -s KILL zabbix-server || true  # It ignores a stop while it waits
 systemctl stop zabbix-server
 {mariadb("zabbix")}
 zcat /usr/share/zabbix-server-mysql/{{schema,images,data}}.sql.gz | mariadb zabbix
-printf 'DBName=zabbix\\nDBUser=zabbix\\nDBPassword={PASSWORD}\\n' >>/etc/zabbix/zabbix_server.conf
+printf 'AllowUnsupportedDBVersions=1\\nDBPassword={PASSWORD}\\n' >>/etc/zabbix/zabbix_server.conf
 install -m 640 -g www-data /dev/stdin /etc/zabbix/zabbix.conf.php <<'END'
 <?php
 $DB['TYPE'] = 'MYSQL';
