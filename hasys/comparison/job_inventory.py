@@ -85,10 +85,19 @@ def _list_files(machine: Machine, directory: str) -> Iterator[str]:
             yield path
 
 
+def _is_trusted(machine: Machine, path: str) -> bool:
+    """cron and logrotate ignore a file that another user can change. A copy that root owns would begin to run."""
+    entry = machine.locate(path).entry
+    return entry is None or (entry.uid in (0, os.geteuid()) and not entry.mode & 0o022)
+
+
 def _list_cron_lines(machine: Machine) -> Iterator[LocalJob]:
     paths = (path for directory in (names.CRON_DIR, *names.SPOOL_DIRS) for path in _list_files(machine, directory))
     for path in (names.SYSTEM_CRONTAB, *paths):
-        for line in Crontab(machine.read_text(path), names.crontab_user(path), home_of).jobs:
+        user = names.crontab_user(path)
+        if not (machine.user(user) if user else _is_trusted(machine, path)):
+            continue
+        for line in Crontab(machine.read_text(path), user, home_of).jobs:
             command = line.command
             for name, value in line.environment.items():
                 command = value.strip("'\"").join(re.split(rf"\$\{{?{re.escape(name)}\b\}}?", command))
@@ -104,7 +113,8 @@ def _list_movable_files(machine: Machine) -> Iterator[LocalJob]:
             if not (location.is_file or location.is_off_limits):
                 continue
             if directory == names.LOGROTATE_DIR:
-                yield LocalJob(path, file, group, "logrotate", "root", machine.read_text(file))
+                if _is_trusted(machine, file):
+                    yield LocalJob(path, file, group, "logrotate", "root", machine.read_text(file))
             elif location.entry is None or location.entry.mode & 0o111:
                 yield LocalJob(path, file, group, f"@{directory.rpartition('.')[2]}", "root", location.path)
 

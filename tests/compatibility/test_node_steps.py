@@ -29,7 +29,9 @@ from tests import ROOT
 RELEASE = "5144097a"
 LATER_STEPS: set[object] = {group_steps.skip_quarantine, pg.repair_settings, volume_steps.stage, volume_steps.commit}
 """The steps that this release does not have."""
-LATER_STEPS |= {getattr(schedule_steps, name) for name in ("take", "list_names", "release", "offer", "install")}
+LATER_STEPS |= {
+    getattr(schedule_steps, name) for name in ("take", "list_names", "list_running", "release", "offer", "install")
+}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"
 PEER = {"name": "", "state": "Connected", "role": "Secondary", "disk": "UpToDate", "behind": 0, "left": None}

@@ -18,6 +18,7 @@ from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.certificates.ca_distribution import current_members
+from hasys.node.protection.job_runs import list_running
 from hasys.node.protection.job_search import MachineWithReplicas
 from hasys.resources.scheduled_jobs.definitions import Definition, export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.job_files import JobFiles
@@ -31,6 +32,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
         (
             schedule_steps.take.handled_by(partial(_take, config)),
             schedule_steps.list_names.handled_by(partial(_list_names, config)),
+            schedule_steps.list_running.handled_by(partial(_list_running, config)),
             schedule_steps.release.handled_by(partial(release, config)),
             schedule_steps.offer.handled_by(partial(_offer, config)),
             schedule_steps.install.handled_by(partial(_install, config)),
@@ -53,6 +55,11 @@ def _take(config: NodeConfig, group: str, jobs: list[str], former_group: str) ->
 def _list_names(config: NodeConfig, group: str) -> list[str]:
     with _open(config, group) as files:
         return [job.name for job in files.list_own_jobs() if job.source != names.periodic_crontab(group)]
+
+
+def _list_running(config: NodeConfig, group: str, jobs: list[str]) -> list[str]:
+    with _open(config, group) as files:
+        return list_running(job for job in files.list_jobs(jobs) if job.is_among(jobs) and job.is_scheduled)
 
 
 def _offer(config: NodeConfig, group: str, name: str, readers: list[str]) -> None:

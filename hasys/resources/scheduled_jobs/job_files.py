@@ -79,7 +79,7 @@ class JobFiles:
 
     # ------------------------------------------------------------ gates
     def take(self, selection: Collection[str]) -> None:
-        """Gate the selected jobs, even if another group has them, and end the runs of their timers."""
+        """Gate the selected jobs, even if another group has them, and stop their timers. A run continues."""
         timers = [job for job in self.list_jobs(selection) if job.units and job.name in selection]
         for timer, service in (job.units for job in timers):
             # At the boot of a Standby, the service would start the units that it requires.
@@ -88,9 +88,9 @@ class JobFiles:
                 self.control("disable", "--", service)
         self._gate(selection, from_other_groups=True)
         if new := [job for job in timers if job.group != self.group]:
-            self.control("stop", "--", *(unit for job in new for unit in job.units))
+            self.control("stop", "--", *(job.name for job in new))
             # A package upgrade restarts only enabled timers.
-            self.control("enable", "--", *(job.name for job in new), check=False)
+            self.control("enable", "--no-reload", "--", *(job.name for job in new), check=False)
 
     def maintain(self, selection: Collection[str]) -> None:
         """Restore the gates that an edit or a package upgrade has removed."""
@@ -179,18 +179,21 @@ class JobFiles:
     def release(self, selection: Collection[str] | None, *, is_holder: bool) -> None:
         """Remove the gates of some jobs, or of all. The jobs then run on the holder, and are off on other nodes."""
         jobs = [job for job in self.list_own_jobs() if job.source != names.periodic_crontab(self.group)]
-        for job in jobs if selection is None else [job for job in jobs if job.is_among(selection)]:
-            if job.units:
-                self._release_timer(job, is_holder=is_holder)
-            elif job.line:
+        jobs = [job for job in jobs if selection is None or job.is_among(selection)]
+        if timers := [job for job in jobs if job.units]:
+            self._release_timers(timers, is_holder=is_holder)
+        for job in jobs:
+            if job.line:
                 self._edit_line(job, lambda line: ("" if is_holder else DISABLED_PREFIX) + line.render(""))
                 self._restore_link(job.file)
-            else:
+            elif not job.units:
                 self._move_back(job.name, is_enabled=is_holder)
         if selection is None:
             self._release_leftovers()
         self._update_runners()
         self._reload()
+        if is_holder and timers:
+            self.control("start", "--", *(job.name for job in timers), check=False)
         if selection is None:
             for directory in (self.directory, self.path(f"{names.RUN_DIR}/{self.group}")):
                 with suppress(FileNotFoundError):
@@ -198,19 +201,17 @@ class JobFiles:
             with suppress(OSError):  # Another group has jobs.
                 self.directory.parent.rmdir()
 
-    def _release_timer(self, job: LocalJob, *, is_holder: bool) -> None:
-        timer, service = job.units
-        marker = self.path(self.boot_marker(timer))
+    def _release_timers(self, jobs: Collection[LocalJob], *, is_holder: bool) -> None:
+        timers = [job.name for job in jobs]
         if is_holder:
-            self.control("enable", "--", timer, *([service] if marker.exists() else []), check=False)
+            services = (job.units[1] for job in jobs if self.path(self.boot_marker(job.name)).exists())
+            self.control("enable", "--no-reload", "--", *timers, *services, check=False)
         else:
-            self.control("disable", "--now", "--", timer)
-        for file in (_runtime_drop_in(service), drop_in_of(service), drop_in_of(timer)):
-            self._set_unit_file(file, "")
-        marker.unlink(missing_ok=True)
-        if is_holder:
-            self._reload()
-            self.control("start", "--", timer, check=False)
+            self.control("disable", "--no-reload", "--now", "--", *timers)
+        for timer, service in (job.units for job in jobs):
+            for file in (_runtime_drop_in(service), drop_in_of(service), drop_in_of(timer)):
+                self._set_unit_file(file, "")
+            self.path(self.boot_marker(timer)).unlink(missing_ok=True)
 
     def _release_leftovers(self) -> None:
         """Release what is no job at present: masked timers, disabled scripts, and files that were added directly."""

@@ -10,21 +10,24 @@ from typing import TYPE_CHECKING
 import yaml
 from google.protobuf.json_format import MessageToDict
 
-from hasys.api.schema.kinds import ref_of, unwrap_resource
+from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.kinds.scheduled_jobs import KIND, list_sources
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import schedule_steps
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, NotFound
+from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.scheduled_jobs import JobPlan
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.node_calls import call_step, reachable_servers
-from hasys.workflows.wait import wait_until_gone
+from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
+
+RUN_WAIT_SECONDS, POLL_SECONDS = 120.0, 2.0
 
 
 def build_resource(group: str, objects: Sequence[pb.Object], plan: JobPlan, without: Collection[str] = ()) -> pb.Object:
@@ -72,16 +75,52 @@ async def hold_jobs(cluster: Client, group: str, source: str, plan: JobPlan) -> 
         await call_step(cluster, source, schedule_steps.take(group, list(plan.names), ""))
 
 
-async def add_jobs(cluster: Client, group: str, source: str, plan: JobPlan, timeout: float) -> None:
-    """Give an existing group the jobs of the node ``source``."""
+async def wait_for_runs(cluster: Client, group: str, source: str, plan: JobPlan, on_progress: ProgressCallback) -> None:
+    """Let the runs in progress end before their services stop, for a limited time."""
+    if not plan.taken:
+        return
+    running: list[str] = []
+    async for _ in Attempts(RUN_WAIT_SECONDS, POLL_SECONDS):
+        previous, running = running, await call_step(cluster, source, schedule_steps.list_running(group, [*plan.names]))
+        if not running:
+            return
+        if running != previous:
+            on_progress(msg("jobs.waiting", "waiting for running jobs: {names}", names=", ".join(running)))
+    on_progress(
+        msg(
+            "jobs.still_running",
+            "these jobs still run, and may fail during the restart: {names}",
+            names=", ".join(running),
+        )
+    )
+
+
+async def add_jobs(
+    cluster: Client, group: str, source: str, plan: JobPlan, timeout: float, on_warning: ProgressCallback | None = None
+) -> None:
+    """Give an existing group the jobs of the node ``source``.
+
+    With ``on_warning``, a failed copy is no error. The comparison then reports the jobs that a node lacks.
+    """
     if not (plan.taken or plan.ignored):
         return
     resource = build_resource(group, await _list_objects(cluster, group), plan)
     await _apply(cluster, resource, timeout, dry_run=True)
     await hold_jobs(cluster, group, source, plan)
     await _apply(cluster, resource, timeout)
-    if plan.taken:
-        await copy_jobs(cluster, group, source, await _reachable_nodes(cluster, group))
+    try:
+        await copy_jobs(cluster, group, source, await _reachable_nodes(cluster, group) if plan.taken else ())
+    except HasysError as error:
+        if on_warning is None:
+            raise
+        on_warning(
+            msg(
+                "jobs.not_copied",
+                "the scheduled jobs were not copied to every node ({error}); run 'hasys diff {group} --fix'",
+                error=error,
+                group=group,
+            )
+        )
 
 
 async def copy_jobs(cluster: Client, group: str, source: str, nodes: Sequence[str]) -> None:
@@ -114,6 +153,15 @@ async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[s
                 name=unknown[0],
             )
         )
+    nodes = await _reachable_nodes(cluster, group)
+    if absent := [node.name for node in (await cluster.get("Group", group)).group.spec.nodes if node.name not in nodes]:
+        raise Refused(
+            msg(
+                "jobs.node_unreachable",
+                "{node} is not reachable, and would keep the job; wait until it is Ready",
+                node=absent[0],
+            )
+        )
     sources = set(map(names.source_of, jobs))
     removed = [name for name in present if name in jobs or names.source_of(name) in jobs]
     remaining = {names.source_of(name) for name in present if name not in removed}
@@ -122,32 +170,8 @@ async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[s
     _update(spec.crontabs, sources & remaining, sources - remaining)
     _update(spec.ignored, removed)
     await _apply(cluster, resource, timeout)
-    for node in sorted(await _reachable_nodes(cluster, group), key=lambda node: node == holder):
+    for node in sorted(nodes, key=lambda node: node == holder):
         await call_step(cluster, node, schedule_steps.release(group, list(jobs), holder))
-
-
-async def move_jobs(cluster: Client, group: str, other: str, source: str, timeout: float) -> None:
-    """Give a group the jobs of the group ``other``, whose ScheduledJobs is deleted."""
-    former = _find_resource(await _list_objects(cluster, other))
-    if former is None:
-        return
-    resource = build_resource(group, await _list_objects(cluster, group), JobPlan())
-    for field in ("timers", "files", "crontabs", "ignored"):
-        _update(getattr(resource.scheduled_jobs.spec, field), getattr(former.scheduled_jobs.spec, field))
-    # If the command is interrupted after this step, the comparison names the jobs that the group has yet to get.
-    await call_step(cluster, source, schedule_steps.take(group, [], other))
-    await cluster.delete(ref_of(former))
-    await wait_until_gone(cluster, [ref_of(former)], timeout)
-    await _apply(cluster, resource, timeout)
-    await copy_jobs(cluster, group, source, await _reachable_nodes(cluster, group))
-    for node in await _reachable_nodes(cluster, other):
-        await call_step(cluster, node, schedule_steps.release(other, None, ""))
-
-
-async def order_jobs_last(cluster: Client, group: str, timeout: float, without: Collection[str] = ()) -> None:
-    """Make the jobs start after the group's other resources, except those that are about to be deleted."""
-    if _find_resource(objects := await _list_objects(cluster, group)):
-        await _apply(cluster, build_resource(group, objects, JobPlan(), without), timeout)
 
 
 def _update(field: MutableSequence[str], added: Iterable[str], removed: Collection[str] = ()) -> None:

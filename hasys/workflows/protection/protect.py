@@ -32,7 +32,7 @@ from hasys.workflows.node_calls import (
 )
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection, service_manifest
-from hasys.workflows.protection.jobs import add_jobs, hold_jobs
+from hasys.workflows.protection.jobs import add_jobs, hold_jobs, wait_for_runs
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.protection.unprotect import read_boot_units, unprotect_group
@@ -203,6 +203,7 @@ async def execute_protect(
     ):
         on_progress(msg("protect.restarting", "restarting {unit} in group {group}", unit=names, group=plan.group))
         await hold_jobs(cluster, plan.group, source, plan.jobs)
+        await wait_for_runs(cluster, plan.group, source, plan.jobs, on_progress)
         await take_over_units(cluster, source, profile)
         await wait_until_running(cluster, await _apply(cluster, plan.trial_manifest, timeout), timeout)
         if plan.addresses is not None and profile.main_listener is not None:
@@ -214,7 +215,7 @@ async def execute_protect(
             on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
             await take_over_units(cluster, node, profile)
         applied = await _apply(cluster, plan.manifest, timeout)
-        await add_jobs(cluster, plan.group, source, plan.jobs, timeout)
+        await add_jobs(cluster, plan.group, source, plan.jobs, timeout, on_progress)
     await wait_until_running(cluster, applied, timeout)
 
 

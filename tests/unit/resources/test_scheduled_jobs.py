@@ -15,6 +15,7 @@ from hasys.model.crontab import Crontab, mask_secrets
 from hasys.model.difference_rules import NodeFact, assess
 from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import STAMP_PREFIX, Job, JobPlan, JobScope, is_job_name
+from hasys.node.protection.job_runs import is_run_of
 from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
@@ -196,7 +197,7 @@ def test_standby_gets_the_jobs_and_keeps_them_off_after_the_release(n1: Server, 
     assert n2.quarantined() == ["/etc/cron.daily/shop"]
     n2.files.release(None, is_holder=False)
     assert n2.find().names == ("dump.timer",)
-    assert "disable --now -- dump.timer" in n2.calls
+    assert "disable --no-reload --now -- dump.timer" in n2.calls
 
 
 def test_deleted_jobs_leave_the_standby(n1: Server, n2: Server) -> None:
@@ -249,7 +250,7 @@ def test_service_of_a_timer_no_longer_starts_at_boot(n1: Server) -> None:
     n1.write("/etc/systemd/system/multi-user.target.wants/dump.service", "")
     n1.files.take(["dump.timer"])
     n1.files.release(None, is_holder=True)
-    assert n1.calls.index("disable -- dump.service") < n1.calls.index("enable -- dump.timer dump.service")
+    assert n1.calls.index("disable -- dump.service") < n1.calls.index("enable --no-reload -- dump.timer dump.service")
 
 
 @pytest.mark.parametrize(
@@ -339,3 +340,19 @@ def test_standby_needs_what_a_job_runs_but_not_what_it_backs_up(n1: Server, n2: 
     install_definitions(n2.files, export_definitions(n1.files))
     programs = {"program:/opt/dump.sh", "program:/usr/local/bin/pack"}
     assert breaking_keys(n1, n2, jobs) == {*programs, "file:/etc/dump.env", "directory:/backup"}
+
+
+@pytest.mark.parametrize("name", ["/etc/cron.d/shop", "/etc/cron.d/linked", "/etc/logrotate.d/shop"])
+def test_file_that_its_scheduler_distrusts_is_no_job(n1: Server, name: str) -> None:
+    add_each_kind(n1)
+    assert name in n1.find().names
+    n1.files.path(name).chmod(0o664)
+    assert name not in n1.find().names
+
+
+def test_run_is_recognized_under_dash_and_bash(n1: Server) -> None:
+    n1.write("/etc/cron.d/shop", "@daily root /opt/dump +\\%F%input\n")
+    (job,) = n1.files.list_jobs()
+    assert is_run_of(job, ["/bin/sh", "-c", "/opt/dump +%F", ""])
+    assert is_run_of(job, ["/bin/bash", "/opt/dump", "+%F", ""])
+    assert not is_run_of(job, ["/bin/sh", "-c", f"{GATE}/opt/dump +%F", ""])

@@ -17,6 +17,11 @@ def list_names(group: str) -> list[str]:
     """Return the jobs that are behind the group's gate."""
 
 
+@step("node service running-jobs", timeout=_TIMEOUT_SECONDS)
+def list_running(group: str, jobs: list[str]) -> list[str]:
+    """Return those of the jobs that have a run which has not passed the gate."""
+
+
 @step("node service release-jobs", timeout=_TIMEOUT_SECONDS)
 def release(group: str, jobs: list[str] | None, holder: str) -> None:
     """Remove the gate from these jobs, or from all. They then run only if the node is the holder."""

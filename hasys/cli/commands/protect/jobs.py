@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -50,9 +52,11 @@ def print_jobs(plan: JobPlan, report: ProposalReport) -> None:
         if jobs:
             print_message(heading)
         for job in jobs:
-            click.echo(f"  {job.name}  {translate(_describe(job))}")
+            click.echo(f"  {job.name}  {translate(_describe(job, has_arguments=sys.stdout.isatty()))}")
 
 
-def _describe(job: Job) -> str:
-    text = " ".join(filter(None, (job.schedule, job.summary)))
+def _describe(job: Job, *, has_arguments: bool = False) -> str:
+    """Only a terminal gets the arguments, which can be secret in any form. Other output may enter the history."""
+    command = job.summary if has_arguments else re.split(r"[\s=]", job.summary)[0]
+    text = " ".join(filter(None, (job.schedule, command)))
     return concat(text, " (", job.reason, ")") if job.reason else text
