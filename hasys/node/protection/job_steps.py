@@ -46,10 +46,9 @@ def release(config: NodeConfig, group: str, jobs: list[str] | None, holder: str)
             files.release(jobs, is_holder=holder == config.name)
 
 
-def _take(config: NodeConfig, group: str, jobs: list[str], former_group: str) -> None:
-    inherited = _list_names(config, former_group) if former_group else []
+def _take(config: NodeConfig, group: str, jobs: list[str]) -> None:
     with _open(config, group) as files:
-        files.take([*jobs, *inherited])
+        files.take(jobs)
 
 
 def _list_names(config: NodeConfig, group: str) -> list[str]:

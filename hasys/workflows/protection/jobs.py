@@ -72,7 +72,7 @@ def extend_manifest(manifest: str, group: str, plan: JobPlan) -> str:
 async def hold_jobs(cluster: Client, group: str, source: str, plan: JobPlan) -> None:
     """Put the jobs of the node ``source`` behind the gate, so that none starts a service that hasys is taking over."""
     if plan.taken:
-        await call_step(cluster, source, schedule_steps.take(group, list(plan.names), ""))
+        await call_step(cluster, source, schedule_steps.take(group, list(plan.names)))
 
 
 async def wait_for_runs(cluster: Client, group: str, source: str, plan: JobPlan, on_progress: ProgressCallback) -> None:

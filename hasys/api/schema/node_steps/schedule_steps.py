@@ -8,8 +8,8 @@ _TIMEOUT_SECONDS = 300
 
 
 @step("node service take-jobs", timeout=_TIMEOUT_SECONDS)
-def take(group: str, jobs: list[str], former_group: str) -> None:
-    """Put these jobs, and all those of ``former_group``, behind the group's gate."""
+def take(group: str, jobs: list[str]) -> None:
+    """Put these jobs behind the group's gate, even if another group has them."""
 
 
 @step("node service list-jobs", timeout=_TIMEOUT_SECONDS)

@@ -27,7 +27,7 @@ class JobTransfer:
     async def hold(self) -> None:
         """Put the jobs behind the group's gate on the holder, so that none starts a unit during the change."""
         if names := [name for own in self.jobs.values() for name in own]:
-            await call_step(self.cluster, self.holder, schedule_steps.take(self.group, names, ""))
+            await call_step(self.cluster, self.holder, schedule_steps.take(self.group, names))
 
     async def complete(self, nodes: Sequence[str]) -> None:
         if self.jobs:
@@ -40,7 +40,7 @@ class JobTransfer:
     async def undo(self, nodes: Sequence[str]) -> None:
         for former, names in self.jobs.items():
             if former:
-                await call_step(self.cluster, self.holder, schedule_steps.take(former, list(names), ""))
+                await call_step(self.cluster, self.holder, schedule_steps.take(former, list(names)))
                 await copy_jobs(self.cluster, former, self.holder, nodes)
             else:
                 for node in nodes:
