@@ -119,7 +119,7 @@ def _find_unit(machine: Machine, job: LocalJob, usage: JobUsage, scope: JobScope
 
 
 def _find_path(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:
-    words = {*map(os.path.basename, usage.programs), *re.findall(r"\bsnap run .*\b(certbot)\.", usage.text)}
+    words = {*map(os.path.basename, usage.programs), *re.findall(r"\bsnap\s.*\b(certbot)\.", usage.text)}
     implied = [path for word, path in _IMPLIED_PATHS.items() if word in words]
     for directory in scope.directories:
         # The machine's own packages read other packages' configuration, and walk directories such as /home.

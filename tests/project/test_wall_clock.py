@@ -48,6 +48,7 @@ ALLOWED_READERS = {
     "drill/clone.py": "whether a file has just changed, according to its timestamps",
     "reconciler/drills/backups.py": "display of the age of the restored data",
     "resources/postgresql/restore/restorer.py": "whether the time that a user wants to restore has come yet",
+    "reconciler/kinds/scheduled_jobs.py": "a check just before cron begins a minute",
     "reconciler/drills/scheduler.py": "the scheduled times of drills",
     "directories/storage/local_replica.py": "the time of the last comparison; a clock jump only shifts the next one",
     "monitors/host_metrics.py": "display of a machine's clock",

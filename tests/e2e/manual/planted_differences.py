@@ -185,7 +185,7 @@ ROUNDS: tuple[tuple[Planted, ...], ...] = (
                 "echo 'VERSION = 0' >$(echo /opt/shop/venv/lib/*/site-packages)/pricing.py",
                 "shop", "pricing", None),
         Planted("cron job exists on one node", "mkdir -p /etc/cron.d; echo '0 3 * * * shop true' >/etc/cron.d/cleanup",
-                "shop", "cleanup", None),
+                "shop", "unprotected-job:/etc/cron.d/cleanup:6e0e31", "Notable"),
     ),
     (
         Planted("older version of the service", "repack haproxy 2.4.0-1", "lb", "package:haproxy"),
