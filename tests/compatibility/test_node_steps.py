@@ -12,7 +12,14 @@ from typing import Any
 
 import pytest
 
-from hasys.api.schema.node_steps import group_steps, job_steps, schedule_steps, service_steps, volume_steps
+from hasys.api.schema.node_steps import (
+    group_steps,
+    job_steps,
+    preparation_steps,
+    schedule_steps,
+    service_steps,
+    volume_steps,
+)
 from hasys.api.schema.node_steps import postgresql_steps as pg
 from hasys.api.schema.node_steps.base import STEPS, StepCall, parse_command
 from hasys.api.schema.node_steps.replies import read_reply, write_reply
@@ -32,6 +39,7 @@ LATER_STEPS: set[object] = {group_steps.skip_quarantine, pg.repair_settings, vol
 LATER_STEPS |= {
     getattr(schedule_steps, name) for name in ("take", "list_names", "list_running", "release", "offer", "install")
 }
+LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"
 PEER = {"name": "", "state": "Connected", "role": "Secondary", "disk": "UpToDate", "behind": 0, "left": None}

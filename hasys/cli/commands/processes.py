@@ -163,10 +163,15 @@ def node_volume(step: str, arguments: str) -> None:
 def node_service(step: str, argument: str) -> None:
     """Run one step of 'hasys protect' or 'hasys unprotect' on this node. Those commands invoke this one."""
     from hasys.node.config_discovery import load_local_config
+    from hasys.node.preparation import job
     from hasys.node.protection.step_command import get_handlers
     from hasys.node.step_runner import serve_step
 
-    serve_step(["hasys", "node", "service", step, argument], lambda: get_handlers(load_local_config()), click.echo)
+    serve_step(
+        ["hasys", "node", "service", step, argument],
+        lambda: {**get_handlers(config := load_local_config()), **job.get_handlers(config)},
+        click.echo,
+    )
 
 
 @node.command("job", hidden=True)

@@ -143,21 +143,24 @@ async def plan_install(
     site_addresses: Sequence[str] = (),
     is_upgrade: bool = False,
     manifest_only: bool = False,
+    is_provisional: bool = False,
     on_progress: ProgressCallback = ignore_progress,
 ) -> InstallPlan:
     """Check the servers and render the manifest, without changing anything. Raises :class:`Refused`.
 
     ``values`` holds a value for every parameter whose condition is met, and the first of ``nodes`` has the service's
-    data. With ``manifest_only``, a plan that needs more than its manifest and its steps is refused.
+    data. With ``manifest_only``, a plan that needs more than its manifest and its steps is refused. With
+    ``is_provisional``, only the first node is checked, because the others have yet to be prepared.
     """
     values = dict(values)
     addresses = await _resolve_addresses(cluster, definition, values, nodes, site_addresses)
     requirements = render_requirements(definition, values, group)
     if not is_upgrade:
         requirements |= _address_conflict_checks(definition, values, addresses)
-    await check_server_requirements(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
+    checked = nodes[:1] if is_provisional else nodes
+    await check_server_requirements(cluster, checked, requirements, READY_TIMEOUT_SECONDS)
     stored = await upgrade.fetch_stored_group(cluster, group) if is_upgrade else None
-    warnings = await _check_service(cluster, definition, group, nodes, values, addresses, stored)
+    warnings = await _check_service(cluster, definition, group, checked, values, addresses, stored)
     steps = [
         templates.render_command(definition, step.run, {**values, "group": group})
         for step in definition.prepare
