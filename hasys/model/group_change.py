@@ -26,6 +26,8 @@ class PathCheck:
     """The processes of these units and groups will be stopped first, so their open files do not matter."""
     size: int = 0
     """The bytes that the directories occupy on the node that has the data."""
+    homes: tuple[str, ...] = ()
+    """If /home is among the directories, the names in it that the Active has or that stay local."""
 
 
 @dataclass(frozen=True, slots=True)

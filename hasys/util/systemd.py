@@ -65,9 +65,9 @@ def show(unit: str, *properties: str) -> UnitStatus:
     return parse_units(control(*show_arguments([unit], properties)).exact_stdout)[0]
 
 
-def list_active_services(*patterns: str) -> list[str]:
-    """Return the active services whose names match one of the patterns, or all."""
-    options = ("--plain", "--no-legend", "--full", "--type=service", "--state=active")
+def list_active_services(*patterns: str, state: str = "active") -> list[str]:
+    """Return the services in this state whose names match one of the patterns, or all."""
+    options = ("--plain", "--no-legend", "--full", "--type=service", f"--state={state}")
     output = control("list-units", *options, "--", *patterns).stdout
     return [line.split()[0] for line in output.split("\n") if line.strip()]
 

@@ -15,10 +15,12 @@ from pathlib import Path
 from hasys.node.protection.boot_units import find_postgresql_config
 from hasys.node.protection.path_selection import PathSelection, entry_below, find_paths, is_within, merge_selections
 from hasys.node.protection.service_paths import RunningService
+from hasys.util import systemd
 
 HOMES = "/home"
 
-_DISPOSABLE = ("/var/cache", "/var/lib/nginx", "/var/lib/apache2", "/var/lib/httpd", "/etc/postgresql-common")
+_WEB_SERVER_STATE = tuple(f"/var/{kind}/{name}" for kind in ("lib", "cache") for name in ("nginx", "apache2", "httpd"))
+_DISPOSABLE = (*_WEB_SERVER_STATE, "/etc/postgresql-common")
 _POSTFIX_LOCAL = ("dev", "etc", "lib", "pid", "private", "public", "usr")
 """The sockets and the chroot in Postfix's queue directory, which each start creates."""
 _MAIL_FILES = ("/etc/mailname", "/etc/aliases", "/etc/aliases.db")
@@ -30,6 +32,8 @@ def select_for_application(service: RunningService, added: Collection[str] = ())
     """Return the paths that an application needs for one of its services. The ``added`` ones are always kept."""
     selection, unit = merge_selections([service.selection]), service.status["Id"]
     dropped = {path for path in selection.directories if is_within(path, _DISPOSABLE)}
+    if service.hosted:  # Its configuration directory may also name the logs of the application's other services.
+        dropped |= {path for path in selection.directories if is_within(path, ("/var/log",))}
     if config := find_postgresql_config(unit):  # Other instances have their directories next to these.
         dropped |= {"/etc/postgresql", "/var/lib/postgresql"}
         selection.config_directories.add(str(config))
@@ -46,6 +50,9 @@ def select_for_application(service: RunningService, added: Collection[str] = ())
             (selection.data_directories if os.path.isdir(path) else selection.files).add(path)
     programs = (*service.facts.arguments, *service.facts.libraries, *find_paths(service.status["ExecStart"]))
     selection.data_directories.update(find_virtual_environments(programs))
+    related = (name for key in ("Requires", "Wants", "PartOf") for name in service.status.get_list(key))
+    files = (systemd.UNIT_DIR / name for name in related if name.endswith((".service", ".target")))
+    selection.dependencies.update(str(file) for file in files if file.is_file() and not file.is_symlink())
     if unit.startswith("postfix"):
         queues = [path for path in selection.data_directories if os.path.isdir(f"{path}/deferred")]
         selection.excluded |= {f"{queue}/{name}" for queue in queues for name in _POSTFIX_LOCAL}
@@ -78,6 +85,8 @@ def find_mail_directories(lines: Iterable[str], homes: str = HOMES) -> Iterator[
     for match in filter(None, map(_MAILBOX_SETTING.match, lines)):
         value = f"~/{match[2]}" if match[1] == "home_mailbox" else match[2]
         names = re.findall(r"(?:~|%h|%\{home\}|/home/%\w)/([\w.-]+)", value)
+        if names and match[1] == "home_mailbox":  # Postfix creates a mailbox with the first mail.
+            names = ["."]
         if any(glob.glob(f"{homes}/*/{name}") for name in names):
             yield homes
         for path in find_paths(value):

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
-from hasys.node.protection.path_selection import is_within
+from hasys.node.protection.path_selection import CERTIFICATE_STORES, is_within
 from hasys.resources.postgresql.distribution_unit import list_server_units
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.pre_adoption_checks import check_unit_options
@@ -70,6 +70,13 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
             )
         )
     return ModuleChoice(module, {"unit": unit}) if (module := _match(_MODULES, name)) else None
+
+
+def find_directories_outside(profile: ServiceProfile, choice: ModuleChoice) -> list[str]:
+    """Return the sessions, certificates and packaged applications that a module would leave behind."""
+    parents = ("/etc", "/var/lib") if choice.name == "website" else CERTIFICATE_STORES
+    own = [f"{parent}/{profile.unit.removesuffix('.service')}" for parent in parents]
+    return [path for path in profile.directories if is_within(path, parents) and not is_within(path, own)]
 
 
 def has_module_for_helpers(unit: str) -> bool:

@@ -58,6 +58,13 @@ def _check(path: str, request: PathCheck) -> Iterator[str]:
         check_replicable(path, ignore_own_mounts=True)
     except Refused as error:
         yield str(error)
+    for name in sorted(os.listdir(path)) if path == "/home" and request.homes else ():
+        if name not in request.homes and os.path.isdir(f"/home/{name}/.ssh"):
+            yield msg(
+                "protect.local_home",
+                "replicating /home would remove {path} with its SSH keys; add '--skip {path}'",
+                path=f"/home/{name}",
+            )
     if description := describe_bind_mounts({path: ()}):
         yield description
     if users := [process for process in find_openers(path) if not _will_stop(process.pid, request)]:

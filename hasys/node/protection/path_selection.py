@@ -317,7 +317,10 @@ class PathSelector:
                 link = self._name_of(Path(entry.path))
                 for target in self._existing([link] if entry.is_symlink() and os.path.exists(entry) else ()):
                     selection.links[link] = target
-                    self._consider_mentioned(target)
+                    # A web application must not get other users' directories replicated by planting a link.
+                    owners = (0, self._at(target).stat().st_uid)
+                    if entry.stat(follow_symlinks=False).st_uid in owners or is_within(target, _SOFTWARE):
+                        self._consider_mentioned(target)
 
     def _consider_mentioned(self, path: str) -> None:
         is_local = is_within(path, (*_VOLATILE, "/var/log", "/var/cache")) or path in _SHARED_DIRECTORIES

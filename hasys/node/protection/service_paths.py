@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from hasys.linux.local_sockets import read_unix_listeners
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import processes
@@ -30,6 +31,7 @@ from hasys.node.protection.programs import show_unit
 
 _SHARED_USERS = frozenset(("root", "nobody", "daemon", "www-data", "apache", "wwwrun"))
 _DBCONFIG = Path("/etc/dbconfig-common")
+_RUNTIME_DIRECTORY = re.compile(r"/run/([\w.-]+)")
 _PHP_SERVER = re.compile(r"php-(fpm|cgi)|(lib|mod_)php")
 _PHP_PATHS = ("/etc/php", "/etc/php.d", "/etc/php.ini", "/var/lib/php/sessions", "/var/lib/php/session")
 """The settings and the default session directories of PHP on Debian and Red Hat."""
@@ -74,6 +76,7 @@ def examine_service(
         for file in (*_DBCONFIG.glob(f"{name}.conf"), *_DBCONFIG.glob(f"{name}/**/*.conf")):
             selection.files.add(str(file))
             selection.settings += read_settings(file, str(file))
+    selection.dependencies.update(_find_runtime_rules(status, facts, selection))
     selection.simplify(skipped)
     triggers = (show_unit(name) for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
     streams = [name for item in triggers if item.is_active for name in re.findall(r"(.+) \(Stream\)", item["Listen"])]
@@ -82,10 +85,27 @@ def examine_service(
     return RunningService(status, facts, own, selection, hosted, listeners, paths)
 
 
+def _find_runtime_rules(status: UnitStatus, facts: processes.ProcessFacts, selection: PathSelection) -> Iterator[str]:
+    """Yield the administrator's tmpfiles rules that create a directory below /run which the service uses."""
+    sockets = (path for inode, path in read_unix_listeners().items() if inode in facts.sockets)
+    texts = (
+        *sockets,
+        *facts.written_files,
+        status["ExecStart"],
+        status["PIDFile"],
+        *(line for _, line in selection.settings),
+    )
+    used = set(_RUNTIME_DIRECTORY.findall("\n".join(texts)))
+    for file in Path("/etc/tmpfiles.d").glob("*.conf"):
+        if any(used.intersection(_RUNTIME_DIRECTORY.findall(line)) for _, line in read_settings(file, "")):
+            yield str(file)
+
+
 def _predict_facts(status: UnitStatus) -> processes.ProcessFacts:
-    """Return what its unit says about a service that waits for its first client."""
+    """Return what its unit says about a service that waits for its first client or for its restart."""
     facts = processes.ProcessFacts()
     facts.executables.update(map(os.path.realpath, re.findall(r"path=(/\S+)", status["ExecStart"])))
+    facts.arguments += find_paths(status["ExecStart"])
     facts.working_directories.update(find_paths(status["WorkingDirectory"].lstrip("!-")))
     with suppress(KeyError):
         user = pwd.getpwnam(status["User"])

@@ -87,6 +87,7 @@ def _list_services() -> Iterator[UnitStatus]:
         return
     rows = systemd.control("list-sockets", "--no-legend", "--full").stdout.split()
     activated = {word for word in rows if word.endswith(".service") and not word.endswith("@.service")}
+    activated.update(systemd.list_active_services(state="auto-restart"))  # A worker between two of its runs.
     for unit in sorted({*systemd.list_active_services(), *activated}):
         if not serves_machine(unit):
             status = show_unit(unit)

@@ -17,13 +17,13 @@ from tests.support.messages import has_message
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("home_mailbox = Maildir/", True),
+        ("home_mailbox = Unused/", True),
         ("mail_location = maildir:~/Maildir:LAYOUT=fs", True),
         ("mail_location = maildir:~/other", False),
         ("home_mailbox =", False),
     ],
 )
-def test_homes_are_replicated_only_if_one_has_a_mailbox(tmp_path: Path, line: str, expected: bool) -> None:
+def test_homes_are_replicated_only_if_mail_is_kept_there(tmp_path: Path, line: str, expected: bool) -> None:
     (tmp_path / "mina/Maildir").mkdir(parents=True)
     assert list(find_mail_directories([line], str(tmp_path))) == [str(tmp_path)] * expected
 
