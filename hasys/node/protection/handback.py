@@ -18,6 +18,7 @@ from hasys.model.unit_status import UnitStatus
 from hasys.node.config_discovery import load_local_config
 from hasys.node.protection import manager_steps, takeover
 from hasys.node.protection.boot_units import POSTGRESQL_CONFIG_DIR, find_postgresql_config, restore_generated_start
+from hasys.node.protection.generated import handover
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file
@@ -49,14 +50,19 @@ def hand_back(request: Handback, node: str) -> Findings:
         if own_units and name.startswith("/") and not is_holder:  # A former standby must not start at boot.
             systemctl("disable", "--", *own_units)
     units = [status for status in map(show_unit, names) if is_holder or status["LoadState"] == "loaded"]
+    generated = set(filter(handover.is_generated, request.units))
     for status in units:
-        _restore_boot_settings(status["Id"], request, is_holder=is_holder)
+        if status["Id"] not in generated:
+            _restore_boot_settings(status["Id"], request, is_holder=is_holder)
         remove_drop_in(systemd.RUNTIME_DIR / f"{status['Id']}.d")
     systemctl("daemon-reload")
-    failures = []
-    for status in units if is_holder else ():
+    failures, notes = [], []
+    for status in units:
         try:
-            _start(status["Id"])
+            if status["Id"] in generated:
+                notes += handover.hand_back(status["Id"], is_holder=is_holder)
+            elif is_holder:
+                _start(status["Id"])
         except Refused as error:  # The other units may be able to serve without this one.
             failures.append(str(error))
     if failures:
@@ -67,7 +73,8 @@ def hand_back(request: Handback, node: str) -> Findings:
     if MANAGER_UNIT in request.units and not is_holder:
         manager_steps.remove_unused_manager_unit()
     return Findings(
-        warnings=tuple(
+        warnings=tuple(notes)
+        + tuple(
             msg(
                 "unprotect.start_database_yourself",
                 "hasys does not know the unit of the database in {path}; start it with its unit, or with "
