@@ -35,6 +35,7 @@ class Needs:
     notable: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     """The keys whose difference is intended."""
+    images: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +49,8 @@ class StandbyPlan:
     """False if the steps only announce what the group's creation will do."""
     fingerprint: str = ""
     """Identifies the things on the node that would be replaced, upgraded or renumbered."""
+    images: tuple[str, ...] = ()
+    """The Docker images that the node lacks."""
 
 
 @dataclass(frozen=True, slots=True)

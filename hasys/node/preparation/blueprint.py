@@ -131,6 +131,8 @@ class Blueprint:
     managed_units: tuple[str, ...] = ()
     busy_nodes: tuple[str, ...] = ()
     """The nodes that run a group."""
+    images: Mapping[str, str] = field(default_factory=dict)
+    """The ID of each Docker image."""
 
     def encode(self) -> bytes:
         head = dataclass_json.encode(replace(self, entries=()))

@@ -40,6 +40,8 @@ def get_handlers(config: NodeConfig) -> Handlers:
         (
             preparation_steps.offer.handled_by(late("offer")),
             preparation_steps.offer_packages.handled_by(late("offer_packages")),
+            preparation_steps.offer_image.handled_by(late("offer_image")),
+            preparation_steps.load_image.handled_by(late("load_image")),
             preparation_steps.withdraw.handled_by(partial(withdraw, config)),
             preparation_steps.plan.handled_by(late("plan")),
             preparation_steps.download.handled_by(late("download")),

@@ -17,7 +17,7 @@ from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
 from hasys.model.preparation import StandbyPlan
 from hasys.model.service_protection import Findings
-from hasys.node.preparation import apt, dnf, package_units, renumbering
+from hasys.node.preparation import apt, dnf, images, package_units, renumbering
 from hasys.node.preparation.accounts import AccountPlan, create_accounts, describe_existing, plan_accounts
 from hasys.node.preparation.blueprint import DIRECTORY, USER, Blueprint, Entry, Package, list_names
 from hasys.node.preparation.channel import Channel
@@ -91,6 +91,8 @@ class Gap:
         blueprint, needs = self._blueprint, self._blueprint.needs
         restarted, blockers = self.find_blockers()
         steps = [*self.accounts.describe(), *self._describe_packages(), *self.files.describe(), *self.settings.actions]
+        missing_images = images.list_missing(blueprint.images)
+        steps += images.describe(missing_images)
         if restarted:
             steps.append(msg("preparation.restart", "restart {names} for the new IDs", names=list_names(restarted)))
         if self.unfinished.is_begun:
@@ -112,7 +114,7 @@ class Gap:
         )
         warnings = (*blockers.warnings, *self._warn(), *self.settings.warnings)
         findings = Findings(tuple(obstacles[:_MAX_FINDINGS]), warnings[:_MAX_FINDINGS])
-        return StandbyPlan(self._config.name, tuple(steps), findings, has_work, self.fingerprint)
+        return StandbyPlan(self._config.name, tuple(steps), findings, has_work, self.fingerprint, images=missing_images)
 
     def _describe_packages(self) -> Iterator[str]:
         if new := [package for package in self.packages if package.name in self.new_packages]:

@@ -13,7 +13,7 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import HasysError, Refused
 from hasys.model.preparation import Needs, Progress, StandbyPlan
-from hasys.node.preparation import apt
+from hasys.node.preparation import apt, images
 from hasys.node.preparation.blueprint import FILE, Blueprint, list_names
 from hasys.node.preparation.channel import connect, open_channel
 from hasys.node.preparation.inventory import uses_apt
@@ -51,6 +51,27 @@ def offer_packages(config: NodeConfig, name: str, packages: list[str]) -> str:
     ensure_private_directory(directory)
     published.add_files({str(file): os.geteuid() for file in provide_archives(packages, directory)})
     return str(directory)
+
+
+def offer_image(config: NodeConfig, name: str, image: str) -> str:
+    archive = offered_directory(config, name) / "image.tar"
+    ensure_private_directory(archive.parent.parent)
+    ensure_private_directory(archive.parent)
+    images.export(image, archive)
+    Offer(config.run_dir, name).add_files({str(archive): os.geteuid()})
+    return str(archive)
+
+
+def load_image(config: NodeConfig, name: str, source: str, image: str, offered: str) -> None:
+    archive = work_directory(config) / "image.tar"
+
+    async def fetch() -> None:
+        async with open_channel(config, source, name) as channel:
+            await images.download(image, channel, offered, archive)
+
+    with lock_directory(archive.parent):
+        grpc_event_loop.run(fetch())
+        images.load(image, archive)
 
 
 def plan(config: NodeConfig, name: str, source: str) -> StandbyPlan:

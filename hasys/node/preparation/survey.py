@@ -24,7 +24,7 @@ from hasys.comparison.units import read_unit
 from hasys.config import NodeConfig
 from hasys.model.preparation import Needs
 from hasys.model.protected_paths import check_replicable_path, is_within
-from hasys.node.preparation import accounts, apt, machine_settings, package_units
+from hasys.node.preparation import accounts, apt, images, machine_settings, package_units
 from hasys.node.preparation.blueprint import Account, Blueprint, Software
 from hasys.node.preparation.entries import CONFIG_TREES, Files, list_own_paths, open_examiner
 from hasys.node.preparation.file_survey import FileSurvey
@@ -46,6 +46,7 @@ _LANGUAGE_TREES = {
     "nodejs": ("/usr/local/lib/node_modules",),
 }
 """Where each language's own installer puts modules for the whole machine."""
+_SYSTEM_IDS = range(1, 1000)
 _ACL_USER, _ACL_GROUP = 2, 8
 
 _Names = Mapping[str, list[str]]
@@ -89,6 +90,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
             for name in needs.databases
             if not name.startswith("/")
         },
+        images=images.read_ids({*needs.images, *names["image"]}),
         managed_paths=managed,
         managed_units=tuple(obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")),
         busy_nodes=tuple({obj.group.status.assignment.node for obj in objects}),
@@ -165,8 +167,12 @@ def _add_paths(files: FileSurvey, needs: Needs, names: _Names, machine: Machine)
         files.add(path, is_program=os.path.isfile(path) and os.access(path, os.X_OK))
         if path.startswith(CONFIG_TREES) and os.path.isdir(path) and not check_replicable_path(path):
             files.add_tree(path)
+    uids, gids = set(files.uids), set(files.gids)
     for path in needs.replicated:
         files.add_replicated(path)
+    if needs.images or names["image"]:  # The users of a container only happen to have the IDs of system accounts.
+        files.uids -= set(_SYSTEM_IDS) - uids
+        files.gids -= set(_SYSTEM_IDS) - gids
     for language in sorted({split_name(name)[0] for name in files.applications} & _LANGUAGE_TREES.keys()):
         for root in (root for pattern in _LANGUAGE_TREES[language] for root in sorted(glob.glob(pattern))):
             # Where pip has installed hasys for the whole machine, the tree has the libraries of the running hasys.

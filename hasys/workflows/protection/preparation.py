@@ -56,6 +56,7 @@ def derive_needs(
         group,
         needed.source,
         units=needed.units,
+        images=needed.images,
         databases=tuple(obj.postgresql.spec.cluster for obj in objects if obj.HasField("postgresql")),
         replicated=list_replicated_paths(objects),
         paths=(*needed.identical_files, *needed.existing_paths, *jobs.programs),
@@ -115,6 +116,11 @@ async def prepare_standbys(
                 archives = await call_step(cluster, needs.source, steps.offer_packages(offer, missing))
             await call_step(cluster, plan.node, steps.start(offer, needs.source, plan.fingerprint, archives))
             await _follow(cluster, plan.node, offer, on_progress)
+            for image in plan.images:
+                line = msg("preparation.copying_image", "copying the Docker image {name}", name=image)
+                on_progress(concat(plan.node, ": ", line))
+                archive = await call_step(cluster, needs.source, steps.offer_image(offer, image))
+                await call_step(cluster, plan.node, steps.load_image(offer, needs.source, image, archive))
 
 
 async def _follow(cluster: Client, node: str, offer: str, on_progress: ProgressCallback) -> None:

@@ -16,6 +16,7 @@ from hasys.node.compose import layers, lifecycle, supervisor
 from hasys.node.compose import project as projects
 from hasys.node.compose.containers import LABEL_PREFIX, Container
 from hasys.node.compose.project import Project
+from hasys.node.preparation import images
 from hasys.util import commands, docker
 from tests.support.messages import pattern
 
@@ -114,6 +115,17 @@ def test_broken_helper_does_not_fail_the_project(
     for now in (0, 130, 140, 200):
         watcher.step(now)
     assert daemon.changes == ["start"] * starts
+
+
+def test_image_with_the_same_tag_is_copied_and_the_old_one_kept(
+    daemon: FakeDocker, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(docker, "image_id", {"same": "1", "moved": "2", "new": ""}.get)
+    monkeypatch.setattr(images, "systemctl", lambda *_: None)
+    assert images.list_missing({"same": "1", "moved": "3", "new": "4"}) == ("moved", "new")
+    (tmp_path / "archive").touch()
+    images.load("moved", tmp_path / "archive")
+    assert daemon.changes == ["tag", "load"]
 
 
 def test_stopped_container_stays_stopped(project: Project, daemon: FakeDocker) -> None:

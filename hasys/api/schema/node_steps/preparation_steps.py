@@ -16,6 +16,16 @@ def offer_packages(name: str, packages: list[str]) -> str:
     """On the source, add the archives of installed packages to an offer, and return their directory."""
 
 
+@step("node service offer-image", timeout=LONGEST_TIMEOUT_SECONDS)
+def offer_image(name: str, image: str) -> str:
+    """On the source, offer the archive of a Docker image in place of the previous one, and return its path."""
+
+
+@step("node service load-image", timeout=LONGEST_TIMEOUT_SECONDS)
+def load_image(name: str, source: str, image: str, offered: str) -> None:
+    """Load the offered archive into the node's Docker."""
+
+
 @step("node service withdraw-offer")
 def withdraw(name: str) -> None:
     """On the source, end an offer."""
