@@ -7,7 +7,7 @@ import pwd
 import re
 import stat
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 
@@ -16,6 +16,9 @@ from hasys.comparison.data_paths import DataScope, has_mail_server, is_backup, l
 from hasys.comparison.machine import is_below
 from hasys.comparison.processes import list_unit_cgroups
 from hasys.comparison.write_watch import WriteWatch
+from hasys.model.coded_messages import msg
+from hasys.node.protection.path_selection import PathSelection
+from hasys.node.protection.service_paths import RunningService
 
 WATCH_SECONDS = 2.0
 MAX_DIRECTORIES = 8
@@ -34,6 +37,41 @@ class FoundData:
     """The written files whose directory cannot be replicated."""
     uncertain: tuple[str, ...] = ()
     """The directories that only the user should add."""
+
+
+def add_found_data(
+    selection: PathSelection,
+    services: Sequence[RunningService],
+    replicated: Collection[str],
+    skipped: Collection[str],
+    siblings: Collection[str],
+) -> list[str]:
+    """Add the data that the selection lacks, and return a message for each directory on which the user must decide.
+
+    ``siblings`` are further units of the application, which may run as the same users.
+    """
+    # PostgreSQL replicates its own files, and nginx alone writes nowhere that its configuration does not name.
+    writers = [service for service in services if not {"postgres", "postmaster"} & set(service.facts.names)]
+    if all(set(service.facts.names) <= {"nginx"} for service in writers):
+        return []
+    found = find_data(
+        [*siblings, *(service.status["Id"] for service in writers)],
+        {uid for service in writers for uid in service.facts.uids},
+        (*selection.directories, *selection.files, *replicated),
+        skipped,
+        [line for service in writers for _, line in service.selection.settings],
+    )
+    selection.data_directories.update(found.directories)
+    selection.unreplicated.update(found.files)
+    selection.simplify(skipped)
+    return [
+        msg(
+            "protect.possible_data",
+            "{path} may hold data of the application; replicate it with --path, or ignore it with --skip",
+            path=path,
+        )
+        for path in found.uncertain
+    ]
 
 
 def find_data(
@@ -59,11 +97,12 @@ def find_data(
             (files if root == file else roots).add(root)
     outermost = sorted(path for path in roots if not is_below(path, *roots - {path}, *mailboxes))
     certain = [path for path in outermost if not is_below(path, "/etc", "/root")][:MAX_DIRECTORIES]
-    return FoundData(
-        (*certain, *mailboxes[:MAX_DIRECTORIES]),
-        tuple(sorted(filter(str.isprintable, files))),
-        (*(path for path in outermost if path not in certain), *mailboxes[MAX_DIRECTORIES:]),
-    )
+    uncertain = [path for path in outermost if path not in certain]
+    if len(mailboxes) <= MAX_DIRECTORIES:
+        certain += mailboxes
+    else:  # One directory for all homes is better, but the Standby's administrators would find theirs read-only.
+        uncertain += sorted({"/home" if is_below(path, "/home") else path for path in mailboxes})
+    return FoundData(tuple(certain), tuple(sorted(filter(str.isprintable, files))), tuple(uncertain))
 
 
 def find_owned_directories(scope: DataScope, users: Collection[pwd.struct_passwd]) -> Iterator[str]:

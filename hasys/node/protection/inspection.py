@@ -34,6 +34,7 @@ from hasys.node.protection import obstacles, processes
 from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import HOMES, join_neighbors, select_for_application
 from hasys.node.protection.boot_units import find_boot_units
+from hasys.node.protection.data_search import add_found_data
 from hasys.node.protection.generated.offers import offer_of
 from hasys.node.protection.hosted_applications import find_extensions
 from hasys.node.protection.packages import PackageDatabase, open_package_database
@@ -142,11 +143,13 @@ def inspect_units(
     replicated: Collection[str] = (),
     *,
     joins_group: bool = False,
+    siblings: Collection[str] = (),
 ) -> ServiceProfile:
     """Describe running units of this machine, which is the cluster's ``node``. They are given in start order.
 
     ``added`` and ``skipped`` are the user's corrections to the paths, and ``replicated`` has the directories of other
     groups. With ``joins_group``, even one unit is part of an application, and need not be open to the network.
+    ``siblings`` are the units that the group already has.
     """
     packages, statuses = open_package_database(), [item.status for item in found]
     services = [
@@ -162,6 +165,7 @@ def inspect_units(
     users = _find_users(facts.uids)
     own_packages = {name for service in services for name in service.packages}
     selection = _select_paths(services, added, skipped, replicated, is_application=is_application)
+    undecided = add_found_data(selection, services, replicated, skipped, siblings)
     warnings = [*_drop_unsuitable_directories(selection, replicated), *_describe_side_effects(statuses, selection)]
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]
@@ -203,7 +207,9 @@ def inspect_units(
         for path in sorted(local_files)
     )
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
+    warnings += () if is_application else undecided
     problems = (
+        *(undecided if is_application else ()),
         *(
             line
             for part, service in zip(parts, services, strict=True)

@@ -42,7 +42,10 @@ def inspect(
     left_out = {*skipped, *spec.local_units} - {status["Id"] for status in named}
     application = discover(named, left_out, claims.units)
     local = [p for p in (*skipped, *spec.local_paths) if p.startswith("/") and p not in paths]
-    profile = inspection.inspect_units(application.units, node, paths, local, foreign, joins_group=True)
+    siblings = [unit for unit, owner in claims.units.items() if group_ref(owner) in layout]
+    profile = inspection.inspect_units(
+        application.units, node, paths, local, foreign, joins_group=True, siblings=siblings
+    )
     outside = [
         _describe_owned(unit, owner, group)
         for unit, owner in application.protected.items()
