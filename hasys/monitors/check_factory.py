@@ -79,7 +79,11 @@ class CheckFactory:
             "traffic": interface_throughput_check.TrafficCheck,
             "tcp": lambda s: tcp.TcpCheck(s, create_resolver(s.host or "127.0.0.1"), is_local=bool(address)),
             "http": lambda s: http.HttpCheck(
-                s, create_resolver(http.url_host(s.url)), SerialThreadRunner(self._limiter), timeout
+                s,
+                create_resolver(http.url_host(s.url)),
+                SerialThreadRunner(self._limiter),
+                timeout,
+                keeps_session=spec.HasField("proof"),
             ),
             "ip": lambda s: network_interface_check.AddressAssignedCheck(s, agent),
             "script": lambda s: script.ScriptCheck(s, runner, environment, is_strict=spec.tracking),

@@ -19,6 +19,7 @@ from hasys.monitors.threads import SerialThreadRunner
 from hasys.util.verifying_tls import create_verifying_context
 from hasys.v1 import monitors_pb2 as mpb
 
+MAX_COOKIES = 10
 MAX_BODY_BYTES = 1024 * 1024
 """How much of a response body is read and searched."""
 
@@ -35,8 +36,17 @@ class HttpCheck(Check):
     """Requests a URL in a thread, because the standard library's client blocks. Redirects are not followed."""
 
     def __init__(
-        self, spec: mpb.HttpMonitor, resolver: HostResolver, thread: SerialThreadRunner, timeout: float
+        self,
+        spec: mpb.HttpMonitor,
+        resolver: HostResolver,
+        thread: SerialThreadRunner,
+        timeout: float,
+        *,
+        keeps_session: bool = False,
     ) -> None:
+        """With ``keeps_session``, return the server's cookies, so that it need not store a session for each check."""
+        self._keeps_session = keeps_session
+        self._cookies: dict[str, str] = {}
         self._spec = spec
         self._resolver = resolver
         self._thread = thread
@@ -55,8 +65,11 @@ class HttpCheck(Check):
 
     def _request(self, connection: AbortableConnection) -> CheckResult:
         started_at = time.monotonic()
+        cookies, self._cookies = self._cookies, {}  # After a failure, the next check starts a new session.
         try:
-            status, body = fetch(self._spec.url, connection, insecure=self._spec.insecure)
+            status, headers, body = send_request(
+                self._spec.url, connection, insecure=self._spec.insecure, cookie="; ".join(cookies.values())
+            )
         except ssl.SSLCertVerificationError as e:
             return CheckResult(
                 msg(
@@ -77,6 +90,10 @@ class HttpCheck(Check):
             error = msg("check.http_status", "{url} returned status {status}", url=self._spec.url, status=status)
         elif self._spec.contains and self._spec.contains.encode() not in body:
             error = msg("check.http_content", "{url} does not contain the expected text", url=self._spec.url)
+        elif self._keeps_session:
+            pairs = (value.partition(";")[0].strip() for value in headers.get_all("Set-Cookie", []))
+            cookies |= {pair.partition("=")[0]: pair for pair in pairs}
+            self._cookies = dict(list(cookies.items())[-MAX_COOKIES:])
         return CheckResult(error, f"{elapsed_ms:.0f} ms", elapsed_ms, "ms")
 
 
@@ -128,7 +145,7 @@ def fetch(url: str, transport: AbortableConnection, *, insecure: bool = False) -
     return response.status, response.body
 
 
-def send_request(url: str, transport: AbortableConnection, *, insecure: bool = False) -> Response:
+def send_request(url: str, transport: AbortableConnection, *, insecure: bool = False, cookie: str = "") -> Response:
     """Like :func:`fetch`, but return the headers too."""
     parts, host = urlsplit(url), url_host(url)
     connection: http.client.HTTPConnection
@@ -143,7 +160,8 @@ def send_request(url: str, transport: AbortableConnection, *, insecure: bool = F
         connection.sock = transport.open(connection.port, lambda plain: plain)
     try:
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        connection.request("GET", path, headers={"User-Agent": "hasys-monitor", "Connection": "close"})
+        headers = {"User-Agent": "hasys-monitor", "Connection": "close", **({"Cookie": cookie} if cookie else {})}
+        connection.request("GET", path, headers=headers)
         response = connection.getresponse()
         return Response(response.status, response.headers, response.read(MAX_BODY_BYTES))
     finally:

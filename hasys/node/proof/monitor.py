@@ -23,7 +23,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 INTERVAL_SECONDS = 300
-"""The interval is long because many applications store a session for each request."""
+"""The interval is long because a whole page can be expensive, and other monitors watch the services."""
 START_SECONDS = 60
 """The time within which a started application must answer."""
 _HTTP_PORTS = frozenset((80, 81, 443, 3000, 5000, 8008, 8069, 8180, 8443, 8888, 9080, 9090, 9443)).union(

@@ -25,6 +25,7 @@ MAX_REDIRECTS = 5
 _UNAUTHORIZED = 401
 _TITLE = re.compile(r"<title[^>]*>([^<]*)", re.IGNORECASE)
 _JSON_KEY = re.compile(r'\s*\{\s*("\w+")')
+_JSON_VERDICT = re.compile(r'(?i)"(?:status|state|health|healthy|ok|success|database|db)"\s*:\s*(?:"[a-z]+"|true)')
 _WORDS = re.compile(r"[^\W\d]+(?: [^\W\d]+)*")
 _TOKEN = re.compile(r"\w*\d\w{15,}")
 
@@ -179,7 +180,7 @@ def find_marker(bodies: Sequence[bytes]) -> str:
     """Return a short text that all the responses contain, and that names neither this machine nor a number."""
     text = bodies[0].decode(errors="replace")
     if key := _JSON_KEY.match(text):
-        choices = [key[1]]
+        choices = [*_JSON_VERDICT.findall(text), key[1]]
     else:
         title = _TITLE.search(text)
         visible = title[1] if title else re.sub(r"<[^>]*>?", "\n", text[:4096])

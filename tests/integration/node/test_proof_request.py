@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
+from hasys.monitors.base import CheckContext
+from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.node.proof.activity import ActivityMeter, is_reached
 from hasys.node.proof.monitor import build_monitor
 from hasys.node.proof.own_address import find_address_mentions
@@ -42,6 +44,9 @@ class Site(BaseHTTPRequestHandler):
         elif (self.headers["Host"], self.path) == (f"wiki.example:{port}", "/wiki/Main?lang=ko"):
             self.server.work["database"][1] += 1
             status, body = 200, f"<title>({len(self.server.paths)}) Office wiki</title>"
+        elif self.path == "/login":
+            status, headers = 200, {"Set-Cookie": f"session={len(self.server.paths)}; Path=/"}
+            self.server.cookies.append(self.headers["Cookie"])
         self.send_response_only(status)
         for header in headers.items():
             self.send_header(*header)
@@ -53,6 +58,7 @@ class Site(BaseHTTPRequestHandler):
 def server() -> Iterator[HTTPServer]:
     with HTTPServer(("127.0.0.1", 0), Site) as server:
         server.paths, server.work = [], {unit: {1: 0} for unit in ("web", "database", "worker")}
+        server.cookies = []
         meter = ActivityMeter(dict.fromkeys(server.work, list))
         meter._read = lambda: {unit: dict(times) for unit, times in server.work.items()}
         server.chooser = RequestChooser("127.0.0.1", [server.server_port], meter)
@@ -78,6 +84,15 @@ def test_url_that_does_not_work_before_protection_is_refused(server) -> None:
         server.chooser.examine(f"http://shop.example:{server.server_port}/typo")
 
 
+@pytest.mark.anyio
+@pytest.mark.parametrize(("proof", "cookies"), [({}, [None, "session=1"]), (None, [None, None])])
+async def test_proof_keeps_its_session(server, proof: dict | None, cookies: list[str | None]) -> None:
+    spec = mpb.MonitorSpec(http={"url": f"http://127.0.0.1:{server.server_port}/login"}, proof=proof)
+    check = CheckFactory().create(with_defaults(spec), CheckContext("shop", "proof", None, None))
+    assert [(await check.run()).ok for _ in cookies] == [True, True]
+    assert server.cookies == cookies
+
+
 def test_korean_url_is_encoded() -> None:
     assert encode_url("http://한국.example:81/가?a=%20#top") == "http://xn--3e0b707e.example:81/%EA%B0%80?a=%20"
 
@@ -87,7 +102,9 @@ def test_korean_url_is_encoded() -> None:
     [
         (["<title>monitoring.example: Zabbix 6</title>"], "Zabbix"),
         (["<TITLE>업무 포털 &amp; 2</TITLE>"], "업무 포털"),
-        (['{"status": "up"}'], '"status"'),
+        (['{"status": "up"}'], '"status": "up"'),
+        (['{"time":1,"healthy":true}'], '"healthy":true'),
+        (['{"items": []}'], '"items"'),
         (["red, orders: 1", "blue, orders: 2"], "orders"),
         ([""], ""),
     ],
