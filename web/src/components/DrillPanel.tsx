@@ -8,6 +8,7 @@ import type { Cluster } from '../state/snapshot'
 import { ActionDialog } from './ActionMenu'
 import { DrillSteps } from './DrillSteps'
 import { Panel } from './Panel'
+import { ProofResults } from './ProofResults'
 
 /** Show whether the last drill could start the group on another node, with a button to run a new drill. */
 export function DrillPanel({
@@ -23,7 +24,7 @@ export function DrillPanel({
   const [open, setOpen] = useState(false)
   const action = getGroupActions(view).find((candidate) => candidate.name === 'drill')
   const { drill } = view
-  if (!action && !drill) return null
+  if (!action && !drill && !view.proof) return null
   const age = drill?.dataAge && Number(drill.dataAge.seconds) > 0 ? duration(drill.dataAge) : ''
   return (
     <Panel
@@ -37,6 +38,7 @@ export function DrillPanel({
         )
       }
     >
+      {view.proof && <ProofResults results={view.proof.results} />}
       {drill ? (
         <p className={drill.trouble ? 'warn' : undefined}>
           {drill.trouble
