@@ -178,6 +178,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "protect.addition.new_parts.inspect": inspect_parts,
         "protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
         "protect.addition.new_parts.find_uses": lambda units: {},
+        "protect.flow.plan_proof": lambda *_: None,
         "manager_protection.list_local_addresses": list,
         "manager_protection.local_node_name": lambda: "n1",
         "manager_protection.load_protection": lambda: None,

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
 from hasys.cli.commands.protect import jobs, proposal
+from hasys.cli.commands.protect.proof import ProofPlan, plan_proof, run_proof
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.output.printing import print_message
@@ -19,6 +21,7 @@ from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.node.protection import inspection
 from hasys.util.files import create_and_sync_file
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import modules
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
@@ -55,6 +58,7 @@ def protect_without_module(request: Request) -> None:
                 )
             )
     _check_findings(request, profile)
+    proof = _plan_proof(request, objects)
     if _is_confirmed(request, plan.manifest):
         apply_or_roll_back(
             profile,
@@ -66,7 +70,7 @@ def protect_without_module(request: Request) -> None:
                 )
             ),
         )
-        _report_result(request)
+        _report_result(request, proof)
 
 
 def protect_with_module(request: Request, definition: Module, values: dict[str, str]) -> None:
@@ -110,6 +114,7 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
                 node=plan.nodes[0],
             )
         )
+    proof = _plan_proof(request, manifests.objects)
     if not _is_confirmed(request, plan.manifest):
         return
 
@@ -127,7 +132,7 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
         apply_or_roll_back(profile, group, request.timeout, install)
     if definition.notes:
         print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
-    _report_result(request)
+    _report_result(request, proof)
 
 
 def _check_findings(request: Request, profile: ServiceProfile) -> None:
@@ -140,6 +145,12 @@ def _check_findings(request: Request, profile: ServiceProfile) -> None:
         request.report.obstacles += obstacles
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
+
+
+def _plan_proof(request: Request, objects: Sequence[pb.Object]) -> ProofPlan | None:
+    profile = request.profile
+    listeners = [*profile.listeners, *(listener for part in profile.parts for listener in part.listeners)]
+    return plan_proof(request.group, objects, profile.units, listeners, request.proof, request.report)
 
 
 def _is_confirmed(request: Request, manifest: str) -> bool:
@@ -177,7 +188,10 @@ def report_redundancy(group: str) -> None:
         print_message(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
 
 
-def _report_result(request: Request) -> None:
+def _report_result(request: Request, proof: ProofPlan | None) -> None:
+    error = run_proof(proof, request.timeout)
     report_redundancy(request.group)
     if request.address is not None:
         print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))
+    if error:
+        raise Refused(error)

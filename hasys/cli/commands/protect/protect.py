@@ -16,6 +16,7 @@ from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.commands.protect import addition, flow, proposal, selection
+from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import translate
@@ -84,6 +85,7 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
     "--out", type=click.Path(path_type=Path), metavar="FILE", help="Also write the group's manifest to this new file."
 )
 @click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@proof_options
 @proposal_options
 @timeout_option("10m", "until the service is running")
 @context_option
@@ -93,6 +95,7 @@ def protect(
     nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
     force: bool, dry_run: bool, out: Path | None, yes: bool, output: str, expect: str, timeout: float,
     merged: Sequence[str],
+    url: str, proof: str | None,
 ) -> None:  # fmt: skip
     """Make a running application or systemd service highly available.
 
@@ -112,6 +115,7 @@ def protect(
         return
     if out is not None and out.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
+    proof_settings = ProofOptions(url, proof or "", may_ask=not yes)
     with report_proposal(output, expect, dry_run=dry_run) as report:
         describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))
         if group and not describes_new_group and (merged or addition.group_exists(group)):
@@ -153,6 +157,7 @@ def protect(
             display_name,
             report,
             skipped,
+            proof=proof_settings,
         )
         if choice is not None and (values := _resolve_module_values(request, choice, settings)) is not None:
             flow.protect_with_module(request, builtin_modules()[choice.name], values)

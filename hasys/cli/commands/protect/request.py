@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.commands.protect.proof import ProofOptions
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import ServiceProfile
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
@@ -33,3 +34,4 @@ class Request:
     added_jobs: Sequence[str] = ()
     skipped_jobs: Sequence[str] = ()
     jobs: JobPlan = field(default_factory=JobPlan)
+    proof: ProofOptions = field(default_factory=ProofOptions)
