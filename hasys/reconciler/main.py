@@ -330,7 +330,7 @@ class Agent(Components):
     async def _reconcile_group(self, name: str) -> float | None:
         if self.guard.is_frozen(name):
             return None  # Drivers and monitors would take its programs for dead.
-        self._drills.abort_if_deleted(name)
+        self._drills.abort_if_released(name)
         group = self.groups.get(name)
         if group is None:
             group = self.groups[name] = GroupReconciler(name, self.context)

@@ -16,6 +16,8 @@ class ProofMethod(StrEnum):
 
     DRILL = "Drill"
     MOVE = "Move"
+    START = "Start"
+    """The first start under hasys, which is recorded only if the request fails."""
 
 
 class ProofOutcome(StrEnum):

@@ -13,13 +13,17 @@ from hasys.v1 import objects_pb2 as pb
 def record_check(monitor: pb.Monitor, node: str, result: mpb.MonitorResult) -> None:
     """Record a result of the monitor on the Active. The first one after a move is a proof."""
     status = monitor.status.proof
-    if not status.serving_node:
-        status.first_node = status.serving_node = node
     if result.state not in ("Ok", "Failed") or result.observed_generation != monitor.metadata.generation:
         return
-    has_moved = node != status.serving_node
-    if result.state == "Ok":
-        if has_moved or (node in status.results and status.results[node].outcome != ProofOutcome.PASSED):
+    has_moved, last = node != status.serving_node, status.results.get(node)
+    if not status.serving_node:
+        status.first_node = node
+        if result.state == "Failed" and monitor.spec.HasField("http"):  # The unprotected server has answered it.
+            _record(monitor, node, ProofMethod.START, ProofOutcome.FAILED, get_prose(result, "message"))
+    elif result.state == "Ok":
+        if not has_moved and last is not None and last.method == ProofMethod.START:
+            del status.results[node]
+        elif has_moved or (last is not None and last.outcome != ProofOutcome.PASSED):
             _record(monitor, node, ProofMethod.MOVE, ProofOutcome.PASSED)
     elif has_moved:
         _record_failed_check(monitor, node, ProofMethod.MOVE, get_prose(result, "message"))

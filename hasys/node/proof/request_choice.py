@@ -13,7 +13,7 @@ from urllib.parse import quote, urljoin, urlsplit
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.monitors.http import AbortableConnection, Response, send_request
+from hasys.monitors.http import AbortableConnection, Response, send_request, url_host
 from hasys.node.proof.activity import ActivityMeter
 from hasys.node.proof.web_sites import WebSites, is_page
 
@@ -89,7 +89,7 @@ class RequestChooser:
                 quality = (response.status < 300, not _is_static(response))
                 minimum = len(best.reaches) + (quality <= best.rank[1:]) if best else 0
                 request = self._measure(final, response, minimum)
-            except (OSError, http.client.HTTPException):
+            except (OSError, ValueError, http.client.HTTPException):
                 continue
             if request is not None and (best is None or request.rank > best.rank):
                 best = request
@@ -132,7 +132,8 @@ class RequestChooser:
             if not target or port_of(target) not in self._ports or not is_page(urlsplit(target).path):
                 return url, response
             following = self._send(target)
-            if following.status >= 400:  # For example a login service on another server.
+            # The target may be another server, such as a login service, for which this one shows its default page.
+            if following.status >= 400 or (url_host(target) != url_host(url) and _is_static(following)):
                 return url, response
             url, response = target, following
         return first

@@ -73,8 +73,8 @@ def find_risks(units: Mapping[str, UnitStatus], objects: Sequence[pb.Object]) ->
                 msg("risk.memcached", "{unit} keeps its data only in memory, so each move empties it", unit=unit),
                 msg("risk.memcached_fix", "if it holds sessions, store them in files or in the database instead"),
             )
-        for directory in map(str, tomcat_directories(facts.arguments)):
-            yield from check_tomcat(unit, Path(directory))
+        for base in tomcat_directories(facts.arguments):
+            yield from check_tomcat(unit, base)
     yield from _check_own_address(objects)
 
 
@@ -83,7 +83,7 @@ def _check_mysql(unit: str, facts: ProcessFacts) -> Iterator[Risk]:
     for path in _list_unix_sockets(facts):
         for credentials in ([], ["--defaults-file=/etc/mysql/debian.cnf"]):
             client = [program, *credentials, "--host=localhost", f"--socket={path}"]
-            if rows := _query([*client, "-NBe", _MYSQL_QUERY]):
+            if (rows := _query([*client, "-NBe", _MYSQL_QUERY])) and len(rows[0]) == 2:
                 yield from judge_mysql(unit, rows, client)
                 return
     yield _unreadable(unit)
@@ -130,7 +130,8 @@ def check_postgresql(unit: str, data: Path) -> Iterator[Risk]:
     client = ["runuser", "-u", owner, "--", "psql", "-h", sockets or "localhost", "-p", port]
 
     def query(database: str, statement: str) -> list[list[str]]:
-        return _query([*client, "-XAtwF", "\t", "-d", database, "-c", statement])
+        # The owner of a database could otherwise have the superuser run their own functions.
+        return _query([*client, "-XAqtwF", "\t", "-d", database, "-c", "SET search_path = pg_catalog", "-c", statement])
 
     # psql would take a name with one of these characters for the address of another server.
     databases = query(
@@ -139,7 +140,7 @@ def check_postgresql(unit: str, data: Path) -> Iterator[Risk]:
     if not databases:
         yield _unreadable(unit)
         return
-    for name, statement, *_ in query("postgres", _POSTGRESQL_SETTINGS):
+    for name, statement in (row for row in query("postgres", _POSTGRESQL_SETTINGS) if len(row) == 2):
         command = shlex.join([*client, "-c", statement, "-c", "SELECT pg_reload_conf()"])
         yield Risk(_loses_commits(unit, name), msg("risk.run", "run:\n  {command}", command=command))
     for database, *_ in databases[:MAX_DATABASES]:

@@ -75,6 +75,8 @@ class Drill:
     """All directories that are cloned."""
     restored: list[pb.PostgreSQL] = field(default_factory=list)
     """The databases that start from a backup instead of a clone."""
+    stopped_groups: Sequence[str] = ()
+    """The groups that were already stopped when the drill began."""
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
     abort_reason: str = ""
     """The reason why the drill was aborted, or ""."""
@@ -121,12 +123,16 @@ class DrillCoordinator:
             )
         )
 
-    def abort_if_deleted(self, name: str) -> None:
-        """Abort a drill of a group that is being deleted, because its clones lie among the replica's metadata."""
+    def abort_if_released(self, name: str) -> None:
+        """Abort a drill of a group that is deleted or stopped, after which its metadata and clones may be removed."""
         if self._running is not None and name in self._running.groups and self._cache.synced:
             group = self._cache.groups.get(name)
             if group is None or group.metadata.HasField("deleting"):
                 self._abort(msg("agent.drill_group_missing", "group {name} does not exist", name=name))
+            elif group.status.assignment.stopped and name not in self._running.stopped_groups:
+                self._abort(
+                    msg("agent.drill_group_stopped", "the drill was aborted because {group} was stopped", group=name)
+                )
 
     def _abort(self, reason: str) -> None:
         if (running := self._running) is not None and not running.abort_reason:
@@ -219,7 +225,10 @@ class DrillCoordinator:
                 if isinstance(member, pb.ReplicatedDirectory):
                     directories[member.spec.path] = name
             objects += map(wrap, self._cache.monitors(name).values())
-        return Drill(groups, objects, directories, pb.DrillReport(groups=groups, node=self._node))
+        stopped = [name for name in groups if self._cache.groups[name].status.assignment.stopped]
+        return Drill(
+            groups, objects, directories, pb.DrillReport(groups=groups, node=self._node), stopped_groups=stopped
+        )
 
     def _groups_with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:
         """Return the groups and their dependencies in start order.

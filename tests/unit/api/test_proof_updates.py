@@ -43,6 +43,8 @@ def play(history: str) -> pb.Monitor:
     ("history", "expected"),
     [
         ("n1:Waiting n1:Ok n1:Failed n1:NoStart n1:Ok", ""),
+        ("n2:Waiting n2:Failed", "n2:Start:Failed"),
+        ("n2:Failed n2:Ok", ""),
         ("n1:Ok n2:passes", "n2:Drill:Passed"),
         ("n1:Ok n2:unjudged", ""),
         ("n1:Ok n2:fails n3:passes", "n2:Drill:Failed n3:Drill:Passed"),
@@ -50,14 +52,14 @@ def play(history: str) -> pb.Monitor:
         ("n1:Ok n2:passes n2:aborts", "n2:Drill:Passed"),
         ("n1:Ok n2:passes n2:replaced", ""),
         ("n1:Ok n2:other", "n2:Drill:Inconclusive"),
-        ("n1:Failed n2:fails", "n2:Drill:Inconclusive"),
-        ("n1:Failed n2:crashes", "n2:Drill:Failed"),
+        ("n1:Ok n1:Failed n2:fails", "n2:Drill:Inconclusive"),
+        ("n1:Ok n1:Failed n2:crashes", "n2:Drill:Failed"),
         ("n1:Ok n2:fails n2:Waiting n2:Ok", "n2:Move:Passed"),
         ("n1:Ok n2:Failed n1:Ok", "n1:Move:Passed n2:Move:Failed"),
         ("n1:Ok n2:NoStart n1:Ok", "n2:Move:Failed"),
         ("n1:Ok n2:Failed n2:Ok", "n2:Move:Passed"),
         ("n1:Ok n2:Ok n2:Failed", "n2:Move:Passed"),
-        ("n1:Failed n2:Failed", "n2:Move:Inconclusive"),
+        ("n1:Ok n1:Failed n2:Failed", "n2:Move:Inconclusive"),
     ],
 )
 def test_results(history: str, expected: str) -> None:

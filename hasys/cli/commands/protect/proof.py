@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
@@ -75,15 +75,18 @@ def plan_proof(
 ) -> ProofPlan | None:  # fmt: skip
     """Warn of risky settings, choose the request, and print the plan. The units must be running on this machine."""
     running = {unit: show_unit(unit) for unit in units}
-    for risk in find_risks(running, objects):
-        report.warn(concat(risk.problem, "; ", risk.fix))
+    with _warn_of_errors(report):
+        for risk in find_risks(running, objects):
+            report.warn(concat(risk.problem, "; ", risk.fix))
     if run_with_client(read_claims).level < cluster_level.APPLICATIONS:
         if options.url or options.method in (DRILL, SWITCHOVER):
             feature = msg("feature.proof", "a proof")
             raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
         return None
-    wants_request = options.url or options.method != NONE
-    request = choose_request(running, listeners, objects, options.url) if wants_request else None
+    request = choose_request(running, listeners, objects, options.url) if options.url else None
+    if request is None and options.method != NONE:
+        with _warn_of_errors(report):
+            request = choose_request(running, listeners, objects, "")
     if urlsplit(options.url).query:
         report.warn(
             msg("proof.url_is_public", "every viewer of the group can read --url, so it must contain no secret")
@@ -100,6 +103,15 @@ def plan_proof(
     report.proof = _describe_plan(plan)
     print_message(report.proof)
     return plan
+
+
+@contextmanager
+def _warn_of_errors(report: ProposalReport) -> Iterator[None]:
+    """Keep an unusual configuration from preventing the protection itself."""
+    try:
+        yield
+    except (OSError, ValueError) as error:
+        report.warn(msg("proof.inspection_failed", "the inspection for the proof is incomplete: {error}", error=error))
 
 
 def _find_drill_obstacle(
@@ -183,7 +195,7 @@ def _prove(plan: ProofPlan, timeout: float) -> str:
     if cause := run_with_client(lambda cluster: workflow.wait_for_answer(cluster, monitor, timeout)):
         return msg(
             "proof.answer_changed",
-            "the proof is inconclusive, because its check now fails even on the Active ({cause}); test the "
+            "the check of the proof fails on the Active since the protection ({cause}); test the "
             "application at its new address, or undo the protection with 'hasys unprotect {group}'",
             cause=cause, group=group,
         )  # fmt: skip
