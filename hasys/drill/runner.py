@@ -42,7 +42,7 @@ from hasys.v1 import objects_pb2 as pb
 RUN_DIR = Path("/run/hasys-drill")
 MIN_UPTIME_SECONDS = 3.0
 """The time for which all resources must stay up, which is long enough to notice a program that exits at once."""
-_PROOF_PATIENCE = 2
+_PROOF_DELAY_FACTOR = 2
 """The factor for the start delay of a proof, because a drill has the lowest priority and cold caches."""
 _LOOPBACK_INDEX = 1
 """The index of the only interface in the sandbox."""
@@ -222,7 +222,7 @@ async def _run_monitor(
         return _make_report_step(monitor, Outcome.FAILED, 0, str(e))
     if spec.HasField("process") or spec.HasField("process_count"):  # A program that exits at once must not pass.
         await anyio.sleep(min(delay, MIN_UPTIME_SECONDS))
-    result = await wait_for_success(check, timeout, delay * (_PROOF_PATIENCE if spec.HasField("proof") else 1))
+    result = await wait_for_success(check, timeout, delay * (_PROOF_DELAY_FACTOR if spec.HasField("proof") else 1))
     for _ in range(0 if delay and spec.HasField("proof") else spec.failures - 1):
         if result.ok:
             break

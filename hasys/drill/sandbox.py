@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import stat
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -28,6 +28,10 @@ from hasys.model.errors import Refused
 FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  # New in each drill.
 """The directories that start without files, each with the depth to which the machine's subdirectories are recreated."""
 _PRIVATE_PATHS = ("/dev", "/proc", "/sys", *FRESH_DIRECTORIES)
+_SYSTEM_DIRECTORIES = ("/", "/etc", "/usr", "/var", "/var/lib", "/var/log")
+"""No group mounts a disk here. A mount unit, the initramfs or ZFS may mount them without an entry in /etc/fstab."""
+_UNSUPPORTED_TYPES = ("vfat", "msdos", "exfat")
+"""overlayfs refuses file systems that ignore case, such as that of /boot/efi."""
 _DEVICE_NUMBERS = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
 """Major and minor numbers from linux/Documentation/admin-guide/devices.txt."""
 _DEVICE_LINKS = {"fd": "/proc/self/fd", "stdin": "fd/0", "stdout": "fd/1", "stderr": "fd/2", "ptmx": "pts/ptmx"}
@@ -61,7 +65,8 @@ def build(staging: str, directories: Iterable[str], restored: Mapping[str, str])
     namespaces.mount("drill", staging, "tmpfs", NOSUID, f"size={_TMPFS_SIZE},mode=755")
     root = f"{staging}/root"
     os.mkdir(root)
-    for number, point in enumerate(_system_mount_points()):
+    mountinfo = Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")
+    for number, point in enumerate(select_mount_points(mountinfo, _read_fstab())):
         upper, work = f"{staging}/{number}", f"{staging}/{number}.work"
         os.mkdir(upper)
         os.mkdir(work)
@@ -98,24 +103,25 @@ def build(staging: str, directories: Iterable[str], restored: Mapping[str, str])
     namespaces.pivot_root(root)
 
 
-def _system_mount_points() -> Iterator[str]:
-    """Yield the mount points of the root file system and of the disks and overlays in /etc/fstab.
+def select_mount_points(mountinfo: str, fstab: Collection[str]) -> Iterator[str]:
+    """Yield the mount points of the operating system's file systems, and of the disks and overlays in /etc/fstab.
 
     Other file systems may be unmounted at any time, and a drill must not keep them busy.
     """
-    table = mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
-    root_mount = mount_table.mount_at(table, "/")
+    table = mount_table.parse_mountinfo(mountinfo)
+    system_devices = {entry.device for path in _SYSTEM_DIRECTORIES if (entry := mount_table.mount_at(table, path))}
     yield "/"
     for point in sorted({entry.point for entry in table} - {"/"}):
         visible = mount_table.mount_at(table, point)
         if (
             visible is None
+            or visible.type in _UNSUPPORTED_TYPES
             or f"{point}/".startswith(tuple(f"{private}/" for private in _PRIVATE_PATHS))
             or not os.path.isdir(point)
         ):
             continue
-        if (root_mount is not None and visible.device == root_mount.device) or (
-            point in _read_fstab() and (visible.source.startswith("/dev/") or visible.type == "overlay")
+        if visible.device in system_devices or (
+            point in fstab and (visible.source.startswith("/dev/") or visible.type == "overlay")
         ):
             yield point
 

@@ -66,6 +66,8 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
         machine.run(*DNF, "install", "/root/noarch/site-1-1.noarch.rpm", timeout=PROGRESS)
         config = play.cluster.folder / machine.name / "node.yaml"
         machine.run(*hasys_command(), "install", "--config", str(config), "--start", timeout=PROGRESS)
+    for machine in machines:  # A drill sees the overlays that a lab machine consists of only if they are permanent.
+        machine.run("sh", "-c", "grep -E '^overlay /(etc|usr|var/.*) ' /proc/mounts >/etc/fstab")
     protect = play.cluster.command("protect", "httpd", "--group", "website", "--address", "10.77.0.100", "--yes")
     print(active.run(*protect, timeout=PROGRESS))
     play.begin()
@@ -82,6 +84,4 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
     assert not play.strike("move").lost
     assert standby.run("cat", "/etc/httpd/conf.d/site.conf") == "# 2\n"
     print(play.cluster.hasys("diff", "website", timeout=PROGRESS))
-    for machine in machines:  # A drill sees the overlays that a lab machine consists of only if they are permanent.
-        machine.run("sh", "-c", "grep -E '^overlay /(etc|usr|var/.*) ' /proc/mounts >/etc/fstab")
     print(play.cluster.hasys("drill", "website", timeout=PROGRESS))

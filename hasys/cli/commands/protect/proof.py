@@ -199,8 +199,8 @@ def _prove(plan: ProofPlan, timeout: float) -> str:
             "application at its new address, or undo the protection with 'hasys unprotect {group}'",
             cause=cause, group=group,
         )  # fmt: skip
-    patience = timeout if method else REDUNDANCY_TIMEOUT_SECONDS
-    if not (node := run_with_client(lambda cluster: workflow.wait_for_standby(cluster, group, patience))):
+    sync_timeout = timeout if method else REDUNDANCY_TIMEOUT_SECONDS
+    if not (node := run_with_client(lambda cluster: workflow.wait_for_standby(cluster, group, sync_timeout))):
         if monitor.spec.proof.automatic:
             return msg(
                 "proof.deferred",
