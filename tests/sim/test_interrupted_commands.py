@@ -8,7 +8,7 @@ import shlex
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -58,6 +58,8 @@ SCENARIOS = {
     "module upgrade": Scenario("module upgrade db --set config=replicated --yes", (f"{INSTALL} --set config=local",)),
     "protect": Scenario(f"{PROTECT} --no-module"),
     "protect: rollback": Scenario(f"{PROTECT} --no-module", starts_fail=True),
+    "protect: application": Scenario(f"{PROTECT} worker"),
+    "unprotect: application": Scenario("unprotect db --yes", (f"{PROTECT} worker",)),
     "protect: module": Scenario(f"{PROTECT} --set config=local --set check-address=no"),
     "unprotect": Scenario("unprotect db --yes", (f"{PROTECT} --no-module",)),
     "protect: add a unit": Scenario(ADD, (SERVICE,)),
@@ -149,6 +151,10 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         parts = tuple(UnitProfile(f"{name}.service") for name in names)
         return ServiceProfile("", Prerequisites("n1", ""), data_directories=("/srv/queue",) * len(paths), parts=parts)
 
+    def application(names: tuple[str, ...]) -> ServiceProfile:
+        parts = tuple(UnitProfile(f"{name}.service", boot_units=(f"{name}.service",)) for name in names)
+        return replace(profile("mariadb.service"), parts=parts if len(parts) > 1 else ())
+
     async def find_yielding_site(*_: object) -> tuple[tuple[str, ...], api.StatusResponse]:
         return (), await cluster_connection.connect().status()
 
@@ -172,7 +178,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
     replacements: dict[str, Callable[..., object]] = {
         "module.parameters.detect_value": lambda *_: "",
-        "protect.protect._inspect": lambda *_, **__: (profile("mariadb.service"), ["n1", "n2"]),
+        "protect.protect._inspect": lambda names, *_, **__: (application(names), ["n1", "n2"]),
         "protect.protect.list_local_addresses": list,
         "protect.addition.local_node_name": lambda: "n1",
         "protect.addition.new_parts.inspect": inspect_parts,

@@ -54,7 +54,7 @@ CONNECT_TIMEOUT_SECONDS = 2.0
 
 _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre", "fuse.glusterfs", "fuse.sshfs")
 _SECRET = re.compile(
-    r"^[^#;\n]*((pass|secret|token|key)\w*\W*[=: ]\s*\S|://[^/\s]+:[^/\s]+@)", re.IGNORECASE | re.MULTILINE
+    r"^[^#;\n]*((pass|pwd|secret|token|key)\w*\W*[=: ]\s*\S|://[^/\s]+:[^/\s]+@)", re.IGNORECASE | re.MULTILINE
 )
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 
@@ -181,7 +181,9 @@ def inspect_units(
     loaded = {path for path in facts.executables | facts.libraries if not is_within(path, selection.directories)}
     libraries = packages.owners(filter(os.path.isfile, loaded | selection.dependencies))
     if is_application or any(service.hosted for service in services):
-        libraries |= find_extensions(own_packages, packages)
+        stems = {name.partition("-")[0] for name in own_packages}  # postgresql-common has the unit of postgresql-15.
+        servers = {name for name in packages.owners(facts.executables) if name.partition("-")[0] in stems}
+        libraries |= find_extensions(own_packages | servers, packages)
     prerequisites = Prerequisites(
         source=node,
         unit=unit,
@@ -205,6 +207,7 @@ def inspect_units(
             path=path,
         )
         for path in sorted(local_files)
+        if not is_within(path, ("/etc/dbconfig-common",))
     )
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
     warnings += () if is_application else undecided
@@ -249,7 +252,7 @@ def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = 
         raise Refused(problem)
     directories = tuple(sorted(selection.directories))
     files = {path: _read_single_file(path) for path in outermost if path not in directories}
-    if private := [path for path, file in files.items() if file is None]:
+    if private := [path for path, file in files.items() if file is None or _SECRET.search(file.content)]:
         raise Refused(
             msg(
                 "group_change.unsuitable_file",
@@ -367,13 +370,20 @@ def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelect
     own = {name for status in statuses for name in (status["Id"], *status.get_list("PartOf"))}
     for status in statuses:
         related = (name for relation in ("RequiredBy", "BoundBy", "WantedBy") for name in status.get_list(relation))
-        if dependents := sorted({name for name in related if name.endswith(".service")} - own):
+        if dependents := sorted(
+            {name for name in related if name.endswith(".service") and not _is_scheduled(name)} - own
+        ):
             yield msg(
                 "protect.dependent_units",
                 "{names} can start {unit} on a node that does not run the group; disable them or add them to the group",
                 names=", ".join(dependents),
                 unit=status["Id"],
             )
+
+
+def _is_scheduled(unit: str) -> bool:
+    """Return whether a timer starts the unit, in which case the search for jobs reports it."""
+    return any(name.endswith(".timer") for name in show_unit(unit).get_list("TriggeredBy"))
 
 
 def _read_single_file(path: str) -> SingleFile | None:

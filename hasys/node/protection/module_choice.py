@@ -52,9 +52,6 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
     if name == "haproxy":
         return ModuleChoice("haproxy")
     if name in ("nginx", "apache2", "httpd"):
-        own = [f"{parent}/{name}" for parent in ("/etc", "/var/lib")]
-        if any(is_within(path, ("/etc", "/var/lib")) and not is_within(path, own) for path in profile.directories):
-            return None  # The module would leave sessions, certificates or a packaged application behind.
         content = (path for path in profile.data_directories if not is_within(path, ("/var/lib", "/var/cache")))
         roots = {_WEB_ROOT if is_within(path, (_WEB_ROOT,)) else path for path in content}
         return (

@@ -201,6 +201,8 @@ class SimulatedNodes:
                 reply = server.handback
             case ["node", "service", "hand-back", argument] if "worker.service" in argument:
                 server.runs_worker = json.loads(argument)["holder"] == node
+                if server.runs_worker and "mariadb.service" in (request := json.loads(argument)).get("boot_units", {}):
+                    server.is_active, server.is_enabled = True, bool(request["boot_units"]["mariadb.service"])
             case ["node", "service", "hand-back", argument] if json.loads(argument)["holder"] == node:
                 server.is_active, server.is_enabled = True, json.loads(argument)["enable"]
             case ["node", "volume", "check", _]:

@@ -16,22 +16,28 @@ from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.commands.protect import addition, flow, proposal, selection
+from hasys.cli.commands.protect.directory_checks import with_directory_obstacles
 from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import translate
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
 from hasys.modules.builtin import builtin_modules
 from hasys.node.protection import inspection
 from hasys.node.protection.address import complete_address, list_local_addresses
+from hasys.node.protection.application_paths import HOMES
 from hasys.node.protection.candidates import list_candidates
+from hasys.node.protection.generated.offers import offer_of
 from hasys.node.protection.module_choice import (
     ModuleChoice,
     choose_module,
     find_data_outside,
+    find_directories_outside,
 )
+from hasys.node.protection.programs import show_unit
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
@@ -41,9 +47,22 @@ _PATH = click.Path(exists=True, resolve_path=True)
 
 def _resolve_skipped(context: click.Context, option: click.Parameter, words: Sequence[str]) -> tuple[str, ...]:
     """Resolve the paths among the arguments of ``--skip``. Any other word names a unit."""
-    return tuple(
-        str(_PATH.convert(word, option, context)) if "/" in word or os.path.exists(word) else word for word in words
-    )
+
+    def resolve(word: str) -> str:
+        if "/" not in word and not os.path.exists(word):
+            return word
+        if "/" not in word and show_unit(f"{word.removesuffix('.service')}.service").is_active:
+            raise click.UsageError(
+                msg(
+                    "protect.ambiguous_skip",
+                    "{name} is both a path and a unit; write ./{name} for the path, or change the directory",
+                    name=word,
+                )
+            )
+        is_home = os.path.dirname(word) == HOMES  # It may exist only on a Standby.
+        return os.path.realpath(word) if is_home else str(_PATH.convert(word, option, context))
+
+    return tuple(map(resolve, words))
 
 
 @click.command()
@@ -135,7 +154,7 @@ def protect(
             application = selection.choose_application(skipped, may_ask=output != "json")
             unit, group = application.units, group or application.name
         name = group or service_manifest.default_group_name(unit[0])
-        profile, selected = _inspect(unit, name, nodes, added, skipped, report, force=force)
+        profile, selected = _inspect(unit, name, nodes, added, skipped, report, force=force, is_alone=bool(settings))
         report.units = {part.unit: part.reason for part in profile.parts}
         report.unit, report.ports = profile.unit, list(dict.fromkeys(map(str, profile.listeners)))
         choice = None if no_module or profile.parts or added or _only_paths(skipped) else choose_module(profile)
@@ -174,12 +193,17 @@ def _inspect(
     report: ProposalReport,
     *,
     force: bool,
+    is_alone: bool,
 ) -> tuple[ServiceProfile, list[str]]:
     """Return the profile of an application or service that is not protected yet, and the nodes of its group."""
     local_node, claims = local_node_name(), run_with_client(workflow.read_claims)
-    found = selection.find_units(units, group, skipped, claims, report, force=force)
+    found = selection.find_units(units, group, skipped, claims, report, force=force, is_alone=is_alone)
     selected = run_with_client(lambda cluster: workflow.select_nodes(cluster, local_node, nodes))
-    return inspection.inspect_units(found, local_node, added, _only_paths(skipped), claims.paths), selected
+    profile = inspection.inspect_units(found, local_node, added, _only_paths(skipped), claims.paths)
+    # The processes of a unit that does not exist yet cannot be told from others by their cgroup.
+    if profile.parts and not any(offer_of(item.status) for item in found):
+        profile = with_directory_obstacles(profile, selected[1:])
+    return profile, selected
 
 
 def _only_paths(skipped: Sequence[str]) -> list[str]:
@@ -193,15 +217,23 @@ def _resolve_module_values(request: Request, choice: ModuleChoice, settings: Seq
     explicit = {"address": str(request.address), **choice.values, **given}
     values = parameters.resolve_values(definition, explicit, {}, request.group, interactive=False)
     outside = find_data_outside(request.profile, values["folder"]) if "folder" in values else []
-    if outside:
+    left = find_directories_outside(request.profile, choice)
+    for path in (*outside[:1], *left):
         request.report.warn(
             msg(
                 "protect.data_outside_module",
                 "the module {module} would not replicate {path}",
                 module=definition.name,
-                path=outside[0],
+                path=path,
             )
         )
+    if (
+        left
+        and choice.name == "website"
+        and not settings
+        and run_with_client(workflow.read_claims).level >= cluster_level.APPLICATIONS
+    ):
+        return None
     if not outside or (settings and request.force):
         return values
     if settings:

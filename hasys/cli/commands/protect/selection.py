@@ -62,6 +62,7 @@ def find_units(
     report: ProposalReport,
     *,
     force: bool,
+    is_alone: bool = False,
 ) -> Sequence[inspection.FoundUnit]:
     """Return the named units and the rest of their application, in start order. Raises :class:`Refused`."""
     named = {status["Id"]: status for status in (_resolve(name, group) for name in names)}
@@ -72,7 +73,12 @@ def find_units(
     if not (wanted := [status for unit, status in named.items() if unit not in left_out]):
         raise click.UsageError(msg("protect.all_skipped", "--skip leaves no unit to protect"))
     application = discovery.discover(
-        wanted, left_out, claims.units, _survey_machine(), is_new_group=True, follows_links=is_supported
+        wanted,
+        left_out,
+        claims.units,
+        _survey_machine(),
+        is_new_group=True,
+        follows_links=is_supported and not is_alone,
     )
     obstacles = [*application.obstacles, *_describe_other_groups(application)]
     for line in (*application.warnings, *(obstacles if force else ())):

@@ -12,7 +12,7 @@ from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Listener, Prerequisites, ServiceProfile
 from hasys.node.protection.address import complete_address
 from hasys.node.protection.inspection import parse_timeout
-from hasys.node.protection.module_choice import ModuleChoice, choose_module, find_data_outside
+from hasys.node.protection.module_choice import ModuleChoice, choose_module, find_data_outside, find_directories_outside
 from hasys.node.protection.obstacles import check_host_name, check_listeners
 from hasys.node.protection.packages import Dpkg
 from hasys.node.protection.prerequisites import check_accounts, check_prerequisites, fingerprint
@@ -145,3 +145,9 @@ def test_data_outside_the_modules_directory_is_found() -> None:
     written = ("/srv/db/data/ibdata1", "/srv/db/redo/ib_logfile0", "/srv/db/slow.log")
     profile = ServiceProfile("mariadb.service", NEEDED, written_files=written)
     assert find_data_outside(profile, "/srv/db/data") == ["/srv/db/redo/ib_logfile0"]
+
+
+def test_module_website_would_leave_sessions_and_certificates_behind() -> None:
+    directories = ("/etc/nginx", "/etc/letsencrypt", "/var/lib/nginx", "/var/lib/php", "/var/www")
+    profile = ServiceProfile("nginx.service", NEEDED, data_directories=directories)
+    assert find_directories_outside(profile, ModuleChoice("website")) == ["/etc/letsencrypt", "/var/lib/php"]
