@@ -165,13 +165,9 @@ def is_backup(file: str) -> bool:
     return bool(_BACKUP.search(file))
 
 
-def has_mail_server(units: Iterable[str]) -> bool:
-    return any(unit.startswith(_MAIL_SERVERS) for unit in units)
-
-
 def list_foreign_spools(units: Iterable[str]) -> tuple[str, ...]:
     """Return the directories in which these units write only by sending mail through the machine's mail server."""
-    return () if has_mail_server(units) else _MAIL_DIRECTORIES
+    return () if any(unit.startswith(_MAIL_SERVERS) for unit in units) else _MAIL_DIRECTORIES
 
 
 def _may_write(file: os.stat_result, directory: os.stat_result) -> bool:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import os
 import pwd
-import re
 import stat
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from hasys.comparison import owner_search
-from hasys.comparison.data_paths import DataScope, has_mail_server, is_backup, list_foreign_spools
+from hasys.comparison.data_paths import DataScope, is_backup, list_foreign_spools
 from hasys.comparison.machine import is_below
 from hasys.comparison.processes import list_unit_cgroups
 from hasys.comparison.write_watch import WriteWatch
@@ -23,8 +22,6 @@ from hasys.node.protection.service_paths import RunningService
 WATCH_SECONDS = 2.0
 MAX_DIRECTORIES = 8
 """The number of directories that are added to a proposal. The rest are reported."""
-_IN_HOME = re.compile(r"(?:(?:~|%h|%\{home\})/|^home_mailbox\s*=\s*)(\w[\w.-]*)")
-"""Matches the name of a directory that a service keeps in the home of each user, such as Maildir."""
 _APPLICATION = "application"
 
 
@@ -59,7 +56,6 @@ def add_found_data(
         {uid for service in writers for uid in service.facts.uids},
         (*selection.directories, *selection.files, *replicated),
         skipped,
-        [line for service in writers for _, line in service.selection.settings],
     )
     selection.data_directories.update(found.directories)
     selection.unreplicated.update(found.files)
@@ -79,29 +75,23 @@ def find_data(
     uids: Collection[int],
     covered: Collection[str],
     skipped: Collection[str] = (),
-    settings: Iterable[str] = (),
 ) -> FoundData:
-    """Watch the units briefly, and search for the files of their users. ``settings`` are their configuration lines."""
+    """Watch the units briefly, and search for the files of their users."""
     cgroups = [path for unit in units for path in list_unit_cgroups(unit)]
     scope = DataScope(covered, (*map(os.path.realpath, skipped), *list_foreign_spools(units)))
     with closing(WriteWatch()) as watch:
         watch.watch({_APPLICATION: cgroups}, covered)
         deadline = time.monotonic() + WATCH_SECONDS
         roots = set(find_owned_directories(scope, owner_search.select_exclusive_users(uids, cgroups)))
-        mailboxes = find_mailboxes(scope, pwd.getpwall(), settings) if has_mail_server(units) else []
         time.sleep(max(0.0, deadline - time.monotonic()))
-    files = set()
+    files = set[str]()
     for file in watch.take()[0].get(_APPLICATION, ()):
-        if (info := scope.stat_data(file)) and not is_backup(file) and not is_below(file, *mailboxes):
+        if (info := scope.stat_data(file)) and not is_backup(file):
             root = scope.find_root(file, info)
             (files if root == file else roots).add(root)
-    outermost = sorted(path for path in roots if not is_below(path, *roots - {path}, *mailboxes))
+    outermost = sorted(path for path in roots if not is_below(path, *roots - {path}))
     certain = [path for path in outermost if not is_below(path, "/etc", "/root")][:MAX_DIRECTORIES]
     uncertain = [path for path in outermost if path not in certain]
-    if len(mailboxes) <= MAX_DIRECTORIES:
-        certain += mailboxes
-    else:  # One directory for all homes is better, but the Standby's administrators would find theirs read-only.
-        uncertain += sorted({"/home" if is_below(path, "/home") else path for path in mailboxes})
     return FoundData(tuple(certain), tuple(sorted(filter(str.isprintable, files))), tuple(uncertain))
 
 
@@ -121,19 +111,6 @@ def find_owned_directories(scope: DataScope, users: Collection[pwd.struct_passwd
             seen.add(directory)
             if (root := scope.find_root(file, info)) != file:
                 yield root
-
-
-def find_mailboxes(scope: DataScope, users: Iterable[pwd.struct_passwd], settings: Iterable[str]) -> list[str]:
-    """Return the directories in which a mail server keeps the mail of system users."""
-    names = {name for line in settings for name in _IN_HOME.findall(line)}
-    spools = [path for path in ("/var/mail", "/var/spool/mail") if any(owner_search.walk(scope, path))]
-    in_homes = sorted({f"{user.pw_dir}/{name}" for user in users if user.pw_uid for name in names})
-    return [
-        path
-        for path in (*spools, *in_homes)
-        if scope.contains_directory(path) and scope.can_replicate(path) and os.path.isdir(scope.root + path)
-        if os.path.realpath(scope.root + path) == scope.root + path  # A user chooses the target of a link.
-    ]
 
 
 def _is_empty(directory: str) -> bool:

@@ -12,7 +12,7 @@ import pytest
 from hasys.comparison.data_paths import DataScope, list_foreign_spools
 from hasys.comparison.group_records import GroupRecord
 from hasys.comparison.written_data import SETTLE_SECONDS, WrittenDataTracker
-from hasys.node.protection.data_search import find_mailboxes, find_owned_directories
+from hasys.node.protection.data_search import find_owned_directories
 
 UID = 4321
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes the owners of files")
@@ -124,10 +124,3 @@ def test_proposal_gets_the_directories_of_the_users(tree: Tree) -> None:
         tree.create(path)
     (tree.root / "data/invoices/link").symlink_to("../foreign")
     assert set(find_owned_directories(tree.scope, [user("/home/app", "/bin/sh")])) == {"/data/invoices", "/data/empty"}
-
-
-def test_mailboxes_in_homes_are_found_without_following_links(tree: Tree) -> None:
-    tree.create("/home/kim/Maildir/")
-    (tree.create("/home/lee/") / "Maildir").symlink_to(tree.create("/srv/private/"))
-    users = [user(f"/home/{name}") for name in ("kim", "lee", "park")]
-    assert find_mailboxes(tree.scope, users, ["mail_location = maildir:~/Maildir"]) == ["/home/kim/Maildir"]
