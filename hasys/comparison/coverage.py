@@ -13,6 +13,7 @@ from hasys.comparison.discovery import Discovery
 from hasys.comparison.examination import Examiner, Fact
 from hasys.comparison.group_records import GroupRecord
 from hasys.comparison.later_accounts import AccountTracker
+from hasys.comparison.local_servers import MANAGED_DATABASE
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.requirements import Requirements
 from hasys.comparison.used_services import ServiceTracker
@@ -38,6 +39,8 @@ class GroupState:
     """The services outside the group that it may use."""
     unit_groups: Mapping[str, str] = field(default_factory=dict)
     """The group of each unit that another group runs."""
+    job_cgroups: tuple[str, ...] = ()
+    """The cgroups of the group's timers, whose writes count too."""
 
 
 class Coverage:
@@ -78,7 +81,7 @@ class Coverage:
         elif record.epoch != state.epoch or not 0 < record.running_since <= now:
             record.epoch, record.running_since = state.epoch, now
         self._ignored = (*state.local_paths, *self._own_paths, *list_foreign_spools(requirements.units))
-        self.cgroups = tuple(discovery.cgroups) if state.is_running and requirements.keeps_data else ()
+        self.cgroups = (*discovery.cgroups, *state.job_cgroups) if state.is_running and requirements.keeps_data else ()
         self._accounts.update(now)
         if self.cgroups:
             self._inspect(discovery, requirements, pids, now)
@@ -100,6 +103,7 @@ class Coverage:
             if unit not in (*requirements.units, *state.local_units)
             # hasys runs the group's database without its unit.
             if not (requirements.replicating_users and unit.startswith("postgresql"))
+            if unit != MANAGED_DATABASE or unit in state.unit_groups or self._services.is_running(unit)
         )
         discovery.keys |= {f"service:{unit}": True for unit in record.services}
 

@@ -15,6 +15,8 @@ Endpoint = str | int
 """The real path of a Unix socket, or a TCP port."""
 
 LOCAL_HOST = r"(?<![\w.-])(?:localhost|127(?:\.\d+){3}|\[?::1\]?)(?![\w.-])"
+MANAGED_DATABASE = "postgresql.service"
+"""Stands for a PostgreSQL server that hasys runs, which is in no unit."""
 DNS_PORT = 53
 """A resolver is no part of the applications that query it."""
 
@@ -51,6 +53,8 @@ def find_used_units(pids: Collection[int], lines: Iterable[str]) -> dict[str, st
     for pid in {int(name) for name in os.listdir("/proc") if name.isdecimal()} - set(pids) if foreign else ():
         names = cgroup.parse_membership(procfs.read_value(f"/proc/{pid}/cgroup"), root).split("/")
         unit = next((name for name in names if name.endswith(".service")), "")
+        if not unit and procfs.read_value(f"/proc/{pid}/comm") == "postgres":
+            unit = MANAGED_DATABASE
         is_candidate = unit and unit not in units and not serves_machine(unit) and not is_mail_transfer_agent(unit)
         if is_candidate and (inodes := foreign & local_sockets.read_socket_inodes(pid)):
             units[unit] = min(wanted[inode] for inode in inodes)

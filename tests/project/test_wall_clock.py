@@ -61,6 +61,8 @@ ALLOWED_READERS = {
     "node/installation/upgrade_restart.py": (
         "turns of members that upgrade at once; safety depends only on the health checks"
     ),
+    "comparison/collector.py": "comparisons with the timestamps of files, and the time of a password change",
+    "comparison/write_watch.py": "the time of a write, which is compared with the timestamps of files",
     "comparison/examination.py": "whether a service's certificate has expired",
     "comparison/machine.py": "whether a file's timestamp is too recent for its content to be cached",
     "cli/connection_diagnosis.py": "a message that a certificate has expired",

@@ -18,10 +18,12 @@ from anyio import to_thread
 from hasys.api.schema.kinds import resource_kind
 from hasys.comparison.collector import Collector, GroupRequest, GroupResult
 from hasys.comparison.coverage import GroupState
+from hasys.comparison.local_servers import MANAGED_DATABASE
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import instance_name
+from hasys.model.scheduled_jobs import slice_name
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.resources.application.cgroup import REPLICAS_DIR
 from hasys.resources.registry import implementation_of
@@ -141,6 +143,8 @@ class FactReporter:
             return
         self._keys = {name: keys for name, keys in self._keys.items() if name in requirements}
         unit_groups = {unit: name for name, required in requirements.items() for unit in required.units}
+        if len(databases := [name for name, required in requirements.items() if required.replicating_users]) == 1:
+            unit_groups.setdefault(MANAGED_DATABASE, databases[0])
         requests = {
             name: GroupRequest(
                 required, tuple(self._keys[name].keys) if name in self._keys else (), self._state_of(name, unit_groups)
@@ -170,6 +174,7 @@ class FactReporter:
                 *(unit for unit, other in unit_groups.items() if self._find_anchor(other) == anchor),
             ),
             unit_groups=unit_groups,
+            job_cgroups=(f"system.slice/{slice_name(name)}",),
         )
 
     def _find_anchor(self, name: str) -> str:
