@@ -24,7 +24,7 @@ from hasys.comparison.requirements import Requirements
 from hasys.comparison.write_watch import WriteWatch
 from hasys.reconciler.monitoring.fact_reporter import _report
 from hasys.v1 import objects_pb2 as pb
-from tests.integration.comparison.test_collector import SERVICE, Node, certificate
+from tests.integration.comparison.machines import SERVICE, Node, certificate
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.slow
