@@ -300,6 +300,7 @@ nav:
           - development/decisions/0078-one-recovery-command.md
           - development/decisions/0079-certificate-renewal.md
           - development/decisions/0080-applications.md
+          - development/decisions/0082-unreplicated-data.md
           - development/decisions/0083-preparing-a-standby.md
   - 한국어:
       - ko/README.md
