@@ -106,8 +106,8 @@ class UnitProfile:
     listeners: tuple[Listener, ...] = ()
     local_endpoint: str = ""
     """The Unix socket, or the ``HOST:PORT``, at which the other units reach this one."""
-    programs: tuple[str, ...] = ()
-    """The names of its processes."""
+    check_command: tuple[str, ...] = ()
+    """The command that checks the service, if a plain connection is not suitable."""
     sockets: tuple[str, ...] = ()
     unsupervised_program: str = ""
     boot_units: tuple[str, ...] = ()

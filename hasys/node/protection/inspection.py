@@ -37,6 +37,7 @@ from hasys.node.protection.boot_units import find_boot_units
 from hasys.node.protection.data_search import add_found_data
 from hasys.node.protection.generated.offers import offer_of
 from hasys.node.protection.hosted_applications import find_extensions
+from hasys.node.protection.module_choice import find_check_command
 from hasys.node.protection.packages import PackageDatabase, open_package_database
 from hasys.node.protection.path_selection import PathSelection, is_within, merge_selections
 from hasys.node.protection.prerequisites import fingerprint
@@ -294,7 +295,7 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         after=found.after,
         listeners=service.listeners,
         local_endpoint=found.local_endpoint,
-        programs=tuple(sorted(set(names))),
+        check_command=find_check_command(names, found.local_endpoint),
         sockets=sockets,
         unsupervised_program=names[0] if status["MainPID"] == "0" and names else "",
         boot_units=find_boot_units(status),

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
+from hasys.modules.builtin import builtin_modules
 from hasys.node.protection.path_selection import CERTIFICATE_STORES, is_within
 from hasys.resources.postgresql.distribution_unit import list_server_units
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
@@ -74,6 +76,16 @@ def find_directories_outside(profile: ServiceProfile, choice: ModuleChoice) -> l
     parents = ("/etc", "/var/lib") if choice.name == "website" else CERTIFICATE_STORES
     own = [f"{parent}/{profile.unit.removesuffix('.service')}" for parent in parents]
     return [path for path in profile.directories if is_within(path, parents) and not is_within(path, own)]
+
+
+def find_check_command(programs: Collection[str], endpoint: str) -> tuple[str, ...]:
+    """Return a module's check for a server in an application, if its monitor must not merely connect.
+
+    MariaDB logs each connection that ends before the login, and blocks the host after 100 of them.
+    """
+    if not endpoint.startswith("/") or {"mariadbd", "mysqld"}.isdisjoint(programs):
+        return ()
+    return "sh", "-c", builtin_modules()["mariadb"].files["scripts/mariadb-answers.sh"], "answers", endpoint
 
 
 def has_module_for_helpers(unit: str) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from hasys.model.service_protection import UnitProfile
-from hasys.modules.builtin import builtin_modules
 
 _SMTP_PORT = 25
 _IS_LISTENING = 'test -S "$0" && grep -qF "/${0##*/}" /proc/net/unix'
@@ -15,10 +14,8 @@ _IS_LISTENING = 'test -S "$0" && grep -qF "/${0##*/}" /proc/net/unix'
 def choose_check(part: UnitProfile, *, has_address: bool, is_front: bool) -> dict[str, Any]:
     """Return the fields of a Monitor that select its check, or none if the state of the unit is all that is known."""
     endpoint, listener = part.local_endpoint, part.main_listener
-    if endpoint.startswith("/") and {"mariadbd", "mysqld"} & set(part.programs):
-        # The server logs each connection that ends before the login, and blocks its host after 100 of them.
-        script = builtin_modules()["mariadb"].files["scripts/mariadb-answers.sh"]
-        return {"script": {"command": ["sh", "-c", script, "answers", endpoint]}, "timeout": "10s"}
+    if part.check_command:
+        return {"script": {"command": list(part.check_command)}, "timeout": "10s"}
     if listener is not None and listener.protocol == "tcp" and has_address and (is_front or not endpoint):
         return _check_port(listener.port) | {"atVirtualIP": True}
     if endpoint.startswith("/"):
