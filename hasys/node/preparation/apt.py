@@ -30,6 +30,15 @@ _QUERY_TIMEOUT_SECONDS = 600.0
 _DEBCONF_DIR = Path("/var/cache/debconf")
 _POLICY_FILE = Path("/usr/sbin/policy-rc.d")
 _POLICY = f'#!/bin/sh\n# Written by hasys while it prepares a Standby.\n[ -z "${MARKER_VARIABLE}" ] || exit 101\n'
+_SEARCH_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+_ACCOUNT_WRAPPER = f"""#!/bin/sh
+output=$(PATH={_SEARCH_PATH} "${{0##*/}}" "$@" 2>&1) && exit 0
+status=$?
+echo "$output" >&2
+case $output in *" already exists"*) exit 0 ;; esac
+exit $status
+"""
+"""Some packages create their account without a check, and fail because the preparation has created it first."""
 _NETWORK_OPTIONS = ("-oAcquire::Retries=1", "-oAcquire::http::Timeout=20", "-oAcquire::https::Timeout=20")
 _INSTALL = (
     "apt-get", "install", "--yes", "--quiet", "--no-install-recommends", "-oDir::Etc::SourceList=/dev/null",
@@ -147,9 +156,12 @@ def _is_unlocked() -> bool:
 
 def install(packages: Sequence[Package], new: Collection[str], software: Software, directory: Path) -> bool:
     """Install the archives in ``directory``, and return whether that has succeeded. The output goes to the log."""
+    search_path = f"{directory}:{_SEARCH_PATH}"
+    for program in ("useradd", "groupadd", "adduser", "addgroup"):
+        replace_file(directory / program, _ACCOUNT_WRAPPER.encode(), 0o700, durable=False)
 
     def run(*argv: str, stdin: bytes = b"") -> bool:
-        options = commands.Options(environment=quiet_environment(), capture=False, stdin=stdin)
+        options = commands.Options(environment={**quiet_environment(), "PATH": search_path}, capture=False, stdin=stdin)
         return not commands.run(argv, timeout=commands.UNTIL_STALLED, check=False, **options).status
 
     answers = "".join(line for name in new for line in software.answers.get(name, ()))
@@ -160,7 +172,14 @@ def install(packages: Sequence[Package], new: Collection[str], software: Softwar
             run("dpkg", "--force-confold", "--configure", "--pending")
         options = ("--no-remove", "-oDpkg::Options::=--force-confold", f"-oDPkg::Lock::Timeout={LOCK_TIMEOUT_SECONDS}")
         archives = (str(directory / archive_name(package)) for package in packages)
-        if not run(*_INSTALL, *options, "-oDpkg::Use-Pty=false", "-oAPT::Sandbox::User=root", *archives):
+        if not run(
+            *_INSTALL,
+            *options,
+            f"-oDPkg::Path={search_path}",
+            "-oDpkg::Use-Pty=false",
+            "-oAPT::Sandbox::User=root",
+            *archives,
+        ):
             return False
     # Only what another package depends on becomes automatic, because 'apt autoremove' would take away the rest.
     depended_on = {choices[0].partition(" ")[0] for item in packages for choices in item.depends if len(choices) == 1}

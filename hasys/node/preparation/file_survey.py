@@ -182,6 +182,7 @@ class FileSurvey:
     def _record(self, path: str, root: str = "", is_required: bool = True, package: str = "") -> None:
         known = self.entries.get(path)
         if known is not None and (known.is_required or not (is_required or root)):
+            self.entries[path] = known._replace(root=root or known.root)
             return
         if len(self.entries) >= MAX_ENTRIES:
             raise Refused(

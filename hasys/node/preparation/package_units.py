@@ -17,9 +17,9 @@ from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 MARKER_VARIABLE = "HASYS_PREPARATION"
 _MACHINE_UNIT = re.compile(
     r"(crond?|anacron|atd|logrotate|rsyslog|dbus|man-db|apparmor|docker|containerd|rpcbind|uuidd|procps|x11-common"
-    r"|sysstat.*|systemd-.*|e2scrub.*|fstrim)\.\w+"
+    r"|sysstat.*|systemd-.*|e2scrub.*|fstrim|postfix|exim4?|exim4-base|sendmail|nullmailer|opensmtpd)\.\w+"
 )
-"""The units that serve the whole machine, and that do nothing on behalf of an application."""
+"""The units that serve the whole machine. A mail server that no group has relays what its node sends."""
 
 
 def quiet_environment() -> dict[str, str]:
@@ -52,18 +52,23 @@ def find_enabled(inventory: Inventory, names: Iterable[str]) -> dict[str, tuple[
 def list_machine_units(blueprint: Blueprint, packages: Iterable[str]) -> list[str]:
     """Return the units of new packages that run on every node, such as cron."""
     enabled = (unit for name in packages for unit in blueprint.software.enabled_units.get(name, ()))
-    return [unit for unit in enabled if _MACHINE_UNIT.fullmatch(unit) and unit not in blueprint.needs.units]
+    return [unit for unit in enabled if _MACHINE_UNIT.fullmatch(unit) and not _is_grouped(blueprint, unit)]
+
+
+def _is_grouped(blueprint: Blueprint, unit: str) -> bool:
+    """Return whether a group has the unit, one of its instances, or the service that it triggers."""
+    needs = blueprint.needs
+    own = (*needs.units, *needs.jobs, *blueprint.managed_units, *(["postgresql.service"] if needs.databases else []))
+    return unit.rpartition(".")[0] in {name.rpartition(".")[0].partition("@")[0] for name in own}
 
 
 def list_idle_services(blueprint: Blueprint, packages: Iterable[str]) -> list[str]:
     """Return the services of new packages that the source runs outside the group."""
-    own = {re.split(r"@|\.service", unit)[0] for unit in (*blueprint.needs.units, *blueprint.managed_units)}
-    own.update(["postgresql"] if blueprint.needs.databases else [])
     enabled = (unit for name in packages for unit in blueprint.software.enabled_units.get(name, ()))
     services = (
         unit for unit in enabled if unit in blueprint.software.active_services and not _MACHINE_UNIT.fullmatch(unit)
     )
-    return [unit for unit in services if unit.removesuffix(".service") not in own]
+    return [unit for unit in services if not _is_grouped(blueprint, unit)]
 
 
 def hold_cron_files(blueprint: Blueprint, packages: Iterable[str]) -> None:

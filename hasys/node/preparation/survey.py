@@ -39,6 +39,7 @@ from hasys.workflows.protection.preparation import list_replicated_paths
 
 _PATH_KINDS = ("file", "directory", "program", "library")
 _CRON_FILE = re.compile(r"/etc/cron\.\w+/[^./][^/]*")
+_LOCALE_PACKAGE = re.compile(r"locales(-all)?|glibc-(langpack-\w+|all-langpacks)")
 _LANGUAGE_TREES = {
     "python": ("/usr/local/lib*/python3*",),
     "perl": ("/usr/local/share/perl*", "/usr/local/lib*/perl5", "/usr/local/lib/*/perl"),
@@ -74,7 +75,12 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
     for path in (*differing["file"], *differing["program"], *differing["library"]):
         files.add_exactly(path)
     used = {*needs.packages, *_split_keys(found.discovered)["package"]}
+    if names["locale"]:
+        used.update(name for name in inventory.packages if _LOCALE_PACKAGE.fullmatch(name))
     software = _describe_software(inventory, files, needs, names["package"], used)
+    cron_files = (path for paths in software.cron_files.values() for path in paths)
+    edited = (path for path in cron_files if not examiner.packages.matches_package(path))
+    needs = replace(needs, skipped=(*needs.skipped, *edited))  # The edit may have turned the job off.
     described = _describe_accounts(files, needs, names, (differing if own else names)["password"])
     return Blueprint(
         needs,
@@ -191,14 +197,17 @@ def _describe_software(
     known -= set(_split_keys(needs.accepted)["package"])
     hosts = {*required, *files.applications} & known
     for name in sorted(hosts - inventory.system):
-        # A service outside the group, such as the mail server that provides sendmail, has settings of its machine.
+        # A service outside the group, such as a mail server, keeps the settings that it has on the Standby.
         if name in required or not package_units.has_daemon(inventory, name):
             files.add_configuration_of(name, is_required=True)
-    used = (used | hosts | files.packages | ({"locales"} if needs.databases else set())) & known
-    chosen = choose_packages(inventory, hosts, used) & known
+    used = (used | hosts | files.packages) & known
+    # No process and no setting shows that an application sends mail through the machine's mail server.
+    mailers = inventory.owners_of(os.path.realpath("/usr/sbin/sendmail"))
+    is_application = len(needs.units) + len(needs.databases) > 1 and bool(needs.replicated)
+    chosen = choose_packages(inventory, hosts, (*used, *(mailers if is_application else ()))) & known
     own = sorted(chosen - inventory.system)
     daemons = {inventory.packages[name].source for name in own if package_units.has_daemon(inventory, name)}
-    daemons -= {inventory.packages[name].source for name in known.intersection(required)}
+    daemons -= {inventory.packages[name].source for name in known.intersection((*required, *mailers))}
     configured = [name for name in own if inventory.packages[name].source not in daemons]
     for name in configured:
         files.add_configuration_of(name, is_required=False)

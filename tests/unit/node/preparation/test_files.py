@@ -1,0 +1,136 @@
+"""Survey a tree, put another in its place, and restore the first from the blueprint."""
+
+import os
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hasys.comparison.config_text import Digester
+from hasys.comparison.examination import Examiner
+from hasys.comparison.machine import Machine
+from hasys.comparison.packages import open_database
+from hasys.model.errors import Refused
+from hasys.model.preparation import Needs
+from hasys.node.preparation.blueprint import GROUP, USER, Blueprint
+from hasys.node.preparation.channel import Channel
+from hasys.node.preparation.entries import Files
+from hasys.node.preparation.file_copy import copy_files
+from hasys.node.preparation.file_plan import FilePlan, plan_files
+from hasys.node.preparation.file_survey import FileSurvey
+from hasys.node.preparation.inventory import Inventory
+from hasys.node.preparation.renumbering import change_owners
+from hasys.util.offers import MAX_READ_BYTES
+from tests.support.messages import pattern
+
+pytestmark = pytest.mark.anyio
+
+NO_PACKAGES = Inventory([], {})
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
+
+
+def open_files(node: str, *excluded: Path) -> Files:
+    machine = Machine()
+    machine.begin_pass(())
+    return Files(Examiner(machine, open_database(Machine("/absent")), Digester(b"", (node,))), map(str, excluded))
+
+
+class Source(Channel):
+    """The offer of a tree, which is then deleted."""
+
+    def __init__(self, root: Path, *excluded: Path, **fields: Any) -> None:
+        survey = FileSurvey(open_files("n1", *excluded), NO_PACKAGES)
+        survey.add_tree(str(root))
+        entries = tuple(entry for _, entry in sorted(survey.entries.items()))
+        self.blueprint = Blueprint.decode(Blueprint(Needs("web", "n1"), entries=entries, **fields).encode())
+        self.contents = {entry.path: Path(entry.path).read_bytes() for entry in entries if entry.type == "file"}
+        shutil.rmtree(root)
+
+    async def read(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | None]:
+        assert sum(length for *_, length in ranges) <= MAX_READ_BYTES
+        return [self.contents[path][offset : offset + length] for path, offset, length in ranges]
+
+    def plan(self) -> FilePlan:
+        return plan_files(self.blueprint, open_files("n2"), NO_PACKAGES, ())
+
+
+def write(root: Path, files: dict[str, str]) -> Path:
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    return root
+
+
+async def test_tree_arrives_with_links_modes_and_attributes(tmp_path: Path) -> None:
+    files = {"bin/run": "x" * (2 * MAX_READ_BYTES + 5), "empty": "", os.fsdecode("한글".encode("euc-kr")): "y"}
+    root = write(tmp_path / "app", {**files, "data/record": "replicated", "server.log": "local"})
+    (root / "bin/run").chmod(0o2750)
+    os.setxattr(root / "bin/run", "user.origin", b"\xff")
+    (root / "current").symlink_to("bin/")
+    (root / "twin").hardlink_to(root / "bin/run")
+    source = Source(root, root / "data")
+    await copy_files(source.plan(), source, print)
+    assert {name: (root / name).read_text() for name in files} == files
+    assert (root / "current/run").samefile(root / "twin")
+    assert ((root / "twin").stat().st_mode & 0o7777, os.getxattr(root / "twin", "user.origin")) == (0o2750, b"\xff")
+    assert not {"data", "server.log"} & set(os.listdir(root))
+    assert list(source.plan().describe()) == []
+
+
+async def test_everything_that_is_lost_is_listed_for_the_quarantine(tmp_path: Path) -> None:
+    root = write(tmp_path / "app", {"a": "new", "b": "file", "c/d": "nested", "own.conf": "name = n1"})
+    source = Source(root, mirrored=(str(root),))
+    write(root, {"a": "old", "b/inner": "", "c": "file", "own.conf": "name = n2", "extra": ""})
+    plan = source.plan()
+    assert (plan.replaced, plan.removed) == ([f"{root}/{name}" for name in "abc"], [f"{root}/extra"])
+    await copy_files(plan, source, print)
+    assert [(root / name).read_text() for name in ("a", "b", "c/d", "own.conf")] == [
+        "new",
+        "file",
+        "nested",
+        "name = n2",
+    ]
+
+
+async def test_link_that_appears_after_the_plan_is_not_followed(tmp_path: Path) -> None:
+    root, other = write(tmp_path / "app", {"file": "new"}), write(tmp_path / "other", {"file": "kept"})
+    source = Source(root)
+    root.mkdir()
+    plan = source.plan()
+    root.rmdir()
+    root.symlink_to(other)
+    with pytest.raises(Refused, match=pattern("preparation.path_changed")):
+        await copy_files(plan, source, print)
+    assert (other / "file").read_text() == "kept"
+
+
+@needs_root
+def test_users_link_selects_no_file_of_root(tmp_path: Path) -> None:
+    root = write(tmp_path, {"app/file": "", "secret": "", "certificate": ""}) / "app"
+    for name in ("secret", "certificate"):
+        (root / name).symlink_to(f"../{name}")
+    os.lchown(root / "secret", 4242, 4242)
+    assert Source(root).contents.keys() == {f"{root}/file", f"{tmp_path}/certificate"}
+
+
+def test_identity_and_jobs_are_off_limits() -> None:
+    files = open_files("n1")
+    local = """/etc/shadow- /etc/ssh/sshd_config /etc/hasys/c/node.yaml /etc/fstab /etc/netplan/a.yaml /etc/hosts
+        /home/a/.ssh/id_rsa /etc/cron.d/a /etc/hasys-jobs/a /etc/systemd/system/multi-user.target.wants/a.service"""
+    assert all(map(files.is_off_limits, local.split()))
+    assert not any(map(files.is_off_limits, ("/etc/ssl/private/a.key", "/etc/systemd/system/a.service", "/opt/a")))
+
+
+@needs_root
+def test_new_id_keeps_special_bits_and_spares_replicas_and_containers(tmp_path: Path) -> None:
+    names = ("program", "replica/file", "container/etc/os-release", "container/usr/file")
+    write(tmp_path, dict.fromkeys(names, ""))
+    (tmp_path / "link").symlink_to("replica/file")
+    for name in (*names, "link"):
+        os.lchown(tmp_path / name, 4242, 4242)
+    (tmp_path / "program").chmod(0o6755)
+    change_owners(str(tmp_path), {(USER, 4242): 500, (GROUP, 4242): 501}, [f"{tmp_path}/replica"])
+    assert [(tmp_path / name).lstat().st_uid for name in (*names, "link")] == [500, 4242, 4242, 4242, 500]
+    assert ((info := (tmp_path / "program").stat()).st_gid, info.st_mode & 0o7777) == (501, 0o6755)
