@@ -1,4 +1,4 @@
-"""The ``hasys diff`` command, which shows and accepts the differences between the nodes of a group."""
+"""The ``hasys diff`` command, which shows, fixes and accepts the differences between the nodes of a group."""
 
 from __future__ import annotations
 
@@ -14,12 +14,15 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.diff_fix import fix_differences
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import translate
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
+from hasys.workflows.protection.repair import needs_equal_nodes
 
 
 @click.command()
@@ -28,6 +31,9 @@ from hasys.v1 import api_pb2 as api
 @click.option("--accept-all", is_flag=True, help="Accept all current differences.")
 @click.option("--revoke", multiple=True, metavar="KEY", help="Revoke the acceptance of KEY. Repeatable.")
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
+@click.option("--fix", is_flag=True, help="Give the other nodes the users, packages and files of the Active.")
+@click.option("--dry-run", is_flag=True, help="With --fix: only show the plan.")
+@click.option("--yes", is_flag=True, help="With --fix: do not ask for confirmation.")
 @output_option("table", "json")
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
 @context_option
@@ -37,6 +43,9 @@ def diff(
     accept_all: bool,
     revoke: tuple[str, ...],
     reason: str,
+    fix: bool,
+    dry_run: bool,
+    yes: bool,
     output: str,
     as_json: bool,
 ) -> None:
@@ -47,9 +56,20 @@ def diff(
 
     A breaking difference makes the group not redundant, but never prevents a failover. An accepted difference no longer
     counts, until it changes on either node.
+
+    --fix shows a plan first, and keeps the files that it replaces in the quarantine. It fails if a breaking difference
+    remains.
     """
     if bool(accept) + accept_all + bool(revoke) > 1:
         raise click.UsageError(msg("cli_diff.one_change", "--accept, --accept-all and --revoke cannot be combined"))
+    if fix and (accept or accept_all or revoke or as_json or output == "json"):
+        raise click.UsageError(msg("cli_diff.fix_alone", "--fix can be combined only with --dry-run and --yes"))
+    if (dry_run or yes) and not fix:
+        raise click.UsageError(msg("cli_diff.fix_required", "--dry-run and --yes apply only to --fix"))
+    if fix:
+        fix_differences(group, yes=yes, dry_run=dry_run)
+    if dry_run:
+        return
 
     async def fetch(cluster: ClusterClient) -> api.DifferencesResponse:
         keys = dict.fromkeys(accept or revoke, "")
@@ -69,6 +89,24 @@ def diff(
         print_table(("NODE", "SEVERITY", "KEY", "DIFFERENCE"), [_row(item) for item in response.differences])
     for line in _summary_lines(response):
         print_message(line)
+    if fix and any(item.severity == BREAKING and not item.accepted for item in response.differences):
+        raise Refused(
+            msg(
+                "cli_diff.remaining",
+                "breaking differences remain; correct them yourself, or accept intended ones with 'hasys diff {group} "
+                "--accept KEY'",
+                group=group,
+            )
+        )
+    if any(map(needs_equal_nodes, response.differences)):
+        print_message(
+            msg(
+                "cli_diff.advice",
+                "Make the nodes equal with 'hasys diff {group} --fix', or accept an intended difference with 'hasys "
+                "diff {group} --accept KEY'.",
+                group=group,
+            )
+        )
 
 
 def _row(item: api.DifferenceView) -> list[str | Text]:
@@ -101,12 +139,6 @@ def _summary_lines(response: api.DifferencesResponse) -> Iterator[str]:
             "no differences from {node} in {count} dependencies",
             node=response.active,
             count=response.compared,
-        )
-    if any(item.severity == BREAKING and not item.accepted for item in response.differences):
-        yield msg(
-            "cli_diff.advice",
-            "Make the nodes equal, or accept an intended difference with 'hasys diff {group} --accept KEY'.",
-            group=response.group,
         )
 
 
