@@ -18,6 +18,7 @@ from hasys.api.schema.quorum_mode_restrictions import check_replica_commands
 from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
+from hasys.cli.commands.diff_fix import confirm_plan
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
@@ -192,7 +193,7 @@ def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> N
 def include(name: str, groups: Sequence[str], yes: bool, timeout: float) -> None:
     """Let existing groups run on NODE too.
 
-    Install the groups' software on NODE first. The command stops and disables their services there, adds NODE to each
+    The command offers to install the groups' software on NODE, stops and disables their services, adds NODE to each
     group with the lowest priority, and waits until NODE has a replica of their data. Files that NODE already has in a
     replicated directory go to the quarantine.
     """
@@ -204,7 +205,8 @@ def include(name: str, groups: Sequence[str], yes: bool, timeout: float) -> None
             node=name,
         )
         click.confirm(translate(question, err=True), default=True, abort=True, err=True)
-    cluster_connection.run_with_client(lambda client: include_node(client, name, groups, timeout, echo, warn))
+    confirm = partial(confirm_plan, yes=yes)
+    cluster_connection.run_with_client(lambda client: include_node(client, name, groups, timeout, echo, warn, confirm))
 
 
 @member.command()
@@ -250,7 +252,11 @@ def remove(name: str, update_groups: bool, timeout: float) -> None:
 @_OUT_OPTION
 @_SECRET_OPTION
 @timeout_option("10m", "for NEW to join, and then for its replicas. After a timeout, run the command again to resume")
-@click.option("--yes", is_flag=True, help="With two nodes: confirm that OLD is powered off and will be erased.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Confirm the changes to NEW, and with two nodes that OLD is powered off and will be erased.",
+)
 @click.option("--accept-loss", is_flag=True, help="With two nodes: give up the writes that only OLD may have had.")
 @context_option
 @click.pass_context
@@ -270,8 +276,8 @@ def replace(
 ) -> None:
     """Replace the member OLD, which may have failed, with the new machine NEW.
 
-    Install hasys and the software of OLD's groups on NEW, and run this command on any other server. It prints the
-    command to run on NEW. Once NEW has joined, it stops and disables the groups' services there, gives NEW the place of
+    Install hasys on NEW, and run this command on any other server. It prints the command to run on NEW. Once NEW has
+    joined, it offers to install the groups' software there, stops and disables their services, gives NEW the place of
     OLD in every group, removes OLD, and waits until NEW has a replica of the data. If it is interrupted, run it again.
 
     NEW may be the same name as OLD. The command is refused if a failed OLD has the only current replica of some data.
@@ -289,7 +295,7 @@ def replace(
     if all(ctx.get_parameter_source(option) is ParameterSource.DEFAULT for option in ("role", "site")):
         role, site = _choose_role_and_site(old, name) or (role, site)
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
-    _print_membership(grpc_event_loop.run(_replace_member(old, new, timeout)))
+    _print_membership(grpc_event_loop.run(_replace_member(old, new, timeout, yes=yes)))
 
 
 def _is_interactive() -> bool:
@@ -481,7 +487,7 @@ async def _remove_member(
         return response, cluster
 
 
-async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:
+async def _replace_member(old: str, new: NewMember, timeout: float, *, yes: bool) -> api.ChangeMemberResponse:
     name, spec = new.member.name, pb.NodeSpec(**_member_fields(new.member))
     async with cluster_connection.connect() as client:
         return await replace_member(
@@ -492,6 +498,7 @@ async def _replace_member(old: str, new: NewMember, timeout: float) -> api.Chang
             timeout,
             create_directory=partial(_create_member_dir, new),
             is_awaited=_is_awaited(new),
+            confirm=partial(confirm_plan, yes=yes),
             on_registered=partial(_print_join_instructions, new),
             on_progress=echo,
             on_warning=warn,

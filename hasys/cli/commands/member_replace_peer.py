@@ -9,6 +9,7 @@ from contextlib import suppress
 import click
 
 from hasys.cli import cluster_connection
+from hasys.cli.commands.diff_fix import confirm_plan
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.config.replacement_request import REQUEST_FILE
@@ -43,7 +44,7 @@ def replace_peer(
             peer_replacement.execute_replacement(plan)
             echo(msg("peer_replacement.revoked", "revoked the keys of the previous {node}", node=old))
             print_instructions()
-        grpc_event_loop.run(_finish(old, timeout))
+        grpc_event_loop.run(_finish(old, timeout, confirmed=confirmed))
         (config.data_dir / REQUEST_FILE).unlink(missing_ok=True)
     except OSError as e:
         raise Refused(f"{e.filename or config.data_dir}: {e.strerror}") from None
@@ -131,7 +132,7 @@ async def _has_joined(peer: str) -> bool:
     return False
 
 
-async def _finish(peer: str, timeout: float) -> None:
+async def _finish(peer: str, timeout: float, *, confirmed: bool) -> None:
     echo(msg("peer_replacement.waiting", "waiting for {node} to join ...", node=peer))
     async for _ in Attempts(timeout, POLL_SECONDS):
         if await _has_joined(peer):
@@ -145,4 +146,4 @@ async def _finish(peer: str, timeout: float) -> None:
             )
         )
     async with cluster_connection.connect() as client:
-        await finish_reinstallation(client, peer, timeout, echo, warn)
+        await finish_reinstallation(client, peer, timeout, echo, warn, lambda: confirm_plan(yes=confirmed))

@@ -7,7 +7,8 @@ package could no longer initialize them.
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg, transform_keeping_codes
@@ -19,8 +20,14 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
 from hasys.workflows.installation.preflight import supports_new_features
 from hasys.workflows.membership.group_nodes import GroupObjects
+from hasys.workflows.node_calls import CallError, reachable_servers
+from hasys.workflows.progress import ProgressCallback
+from hasys.workflows.protection.jobs import copy_jobs
+from hasys.workflows.protection.manager_protection import find_manager_group
 from hasys.workflows.protection.node_selection import check_server_requirements
+from hasys.workflows.protection.preparation import can_prepare, describe_plan
 from hasys.workflows.protection.protect import take_over_on
+from hasys.workflows.protection.repair import execute_repair, plan_repair
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -38,6 +45,8 @@ class NodePreparation:
     steps: dict[str, str] = field(default_factory=dict)
     has_own_units: bool = False
     """Whether the group has systemd units that no module installed, as after ``hasys protect``."""
+    runs_programs: bool = False
+    has_jobs: bool = False
     skipped_module: str = ""
     """The group's module, if it is not built in, so that its commands are not known."""
 
@@ -50,6 +59,8 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
     plan = NodePreparation(objects.name)
     _add_module_commands(plan, objects.group.spec.module)
     for resource in objects.resources:
+        plan.runs_programs |= isinstance(resource, pb.SystemdUnit | pb.PostgreSQL | pb.Application)
+        plan.has_jobs |= isinstance(resource, pb.ScheduledJobs)
         if isinstance(resource, pb.SystemdUnit):
             unit = resource.spec.unit
             if unit != MANAGER_UNIT:  # hasys installs that unit itself.
@@ -100,6 +111,44 @@ def _add_module_commands(plan: NodePreparation, module: pb.Module) -> None:
             templates.parameters_used(definition, step.run)
         ):
             plan.add_step(templates.render_command(definition, step.run, values))
+
+
+async def install_software(
+    client: Client,
+    node: str,
+    group: str,
+    confirm: Callable[[], bool],
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+) -> None:
+    """Show what the node lacks, and provide it if ``confirm`` agrees. Otherwise the later checks decide."""
+    if not await can_prepare(client) or group == await find_manager_group(client):
+        return
+    comparison = await client.differences(group)
+    if comparison.active == node or comparison.active not in await reachable_servers(client):
+        return
+    try:
+        repair = await plan_repair(client, comparison, node)
+    except CallError as error:  # The administrator may have installed everything.
+        on_warning(msg("cli_member.warning", "warning: {message}", message=error))
+        return
+    plan = repair.plan
+    for line in describe_plan(plan, comparison.active) if plan.has_work else ():
+        on_progress(line)
+    for line in (*plan.findings.obstacles, *plan.findings.warnings):
+        on_warning(msg("cli_member.warning", "warning: {message}", message=line))
+    if plan.has_work and confirm():
+        await execute_repair(client, replace(repair, copies_jobs=False), on_progress)
+    elif plan.has_work:
+        on_warning(msg("node_preparation.not_confirmed", "warning: these changes were not made; --yes confirms them"))
+
+
+async def install_jobs(client: Client, node: str, group: str) -> None:
+    """Copy the group's scheduled jobs to the node, behind their gate."""
+    if await can_prepare(client) and (source := (await client.differences(group)).active) in await reachable_servers(
+        client
+    ):
+        await copy_jobs(client, group, source, [node])
 
 
 async def check_software(client: Client, node: str, plan: NodePreparation) -> None:

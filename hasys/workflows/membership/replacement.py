@@ -64,13 +64,15 @@ async def replace_member(
     create_directory: DirectoryFactory | None = None,
     is_awaited: bool = False,
     on_registered: Callable[[], None] = lambda: None,
+    confirm: Callable[[], bool] | None = None,
     on_progress: ProgressCallback = ignore_progress,
     on_warning: ProgressCallback = ignore_progress,
 ) -> api.ChangeMemberResponse:
     """Replace the member ``old`` with ``name``, which may be the same name. An interrupted call can be repeated.
 
     ``is_awaited`` is True if an earlier call created a directory that the machine has not fetched. ``on_registered`` is
-    called when a new directory is ready to be fetched. ``timeout`` applies to each wait.
+    called when a new directory is ready to be fetched. ``timeout`` applies to each wait. With ``confirm``, the
+    machine gets the software that it lacks, if that function agrees to the plan that was just reported.
     """
     views = {view.name: view for view in (await client.members()).members}
     if old not in views and not (name in views and await _was_removed(client, old)):
@@ -100,7 +102,7 @@ async def replace_member(
         if spec.role != pb.NodeSpec.Observer:
             on_progress(msg("member_workflow.waiting_for_vote", "waiting for {node} to start voting ...", node=name))
             await _wait_until_voting(client, name, timeout)
-        await _prepare_node(client, name, groups, timeout, on_progress, on_warning, is_reinstalled=name == old)
+        await _prepare_node(client, name, groups, timeout, on_progress, on_warning, confirm, is_reinstalled=name == old)
         response = api.ChangeMemberResponse()
         if old in views and name != old:
             if is_running and groups:
@@ -140,11 +142,16 @@ async def replace_member(
 
 
 async def finish_reinstallation(
-    client: Client, name: str, timeout: float, on_progress: ProgressCallback, on_warning: ProgressCallback
+    client: Client,
+    name: str,
+    timeout: float,
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+    confirm: Callable[[], bool] | None = None,
 ) -> None:
     """Prepare a new machine that has joined under a member's name, and wait for its replicas."""
     groups = await list_groups_of_node(client, name)
-    await _prepare_node(client, name, groups, timeout, on_progress, on_warning, is_reinstalled=True)
+    await _prepare_node(client, name, groups, timeout, on_progress, on_warning, confirm, is_reinstalled=True)
     await _wait_for_replicas(client, name, groups, timeout, on_progress)
     await _warn_about_differences(client, name, groups, on_warning)
 
@@ -156,6 +163,7 @@ async def include_node(
     timeout: float,
     on_progress: ProgressCallback = ignore_progress,
     on_warning: ProgressCallback = ignore_progress,
+    confirm: Callable[[], bool] | None = None,
 ) -> None:
     """Add a member to groups with the lowest priority, and wait for its replicas. The call can be repeated."""
     sites = {view.name: view.site for view in (await client.members()).members if view.role != "Witness"}
@@ -186,7 +194,7 @@ async def include_node(
             )
         like = min(neighbors, key=lambda entry: entry.priority)
         templates[name] = like.name, max(0, like.priority - PRIORITY_STEP)
-    await _prepare_node(client, node, list(templates), timeout, on_progress, on_warning)
+    await _prepare_node(client, node, list(templates), timeout, on_progress, on_warning, confirm)
     for name, (like_name, priority) in templates.items():
         await edit_group(client, name, add=node, like=like_name, priority=priority)
     await _wait_for_replicas(client, node, groups, timeout, on_progress)
@@ -260,10 +268,11 @@ async def _prepare_node(
     timeout: float,
     on_progress: ProgressCallback,
     on_warning: ProgressCallback,
+    confirm: Callable[[], bool] | None,
     *,
     is_reinstalled: bool = False,
 ) -> None:
-    """Check the software of all groups on the node, and only then stop and disable their services there.
+    """Install and check the software of all groups on the node, and only then stop and disable their services there.
 
     A group is skipped if it runs on the node, or if it already lists the node and the node is not ``is_reinstalled``.
     """
@@ -286,6 +295,8 @@ async def _prepare_node(
     if groups:
         await _wait(explain_not_running, timeout, on_progress)
     for plan in plans:
+        if confirm is not None and plan.runs_programs:
+            await node_preparation.install_software(client, node, plan.group, confirm, on_progress, on_warning)
         try:
             await node_preparation.check_software(client, node, plan)
         except Refused as error:
@@ -309,6 +320,8 @@ async def _prepare_node(
                 )
             )
             await node_preparation.run_steps(client, node, plan)
+        if plan.has_jobs:
+            await node_preparation.install_jobs(client, node, plan.group)
         if plan.skipped_module:
             on_warning(
                 msg(
