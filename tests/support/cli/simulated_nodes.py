@@ -23,6 +23,7 @@ BOOT_SECONDS = 5.0
 _QUERY = re.compile(
     r"^(test|stat) |command -v|is-active|is-enabled|ip neigh|grep -rn|\.service (bind|networking)$"
     r"|^hasys node \w+ (check|sample-files|load|used|state|sockets|manager-check)\b| upgrade check"
+    r"|^hasys node service (offer|withdraw-offer|plan-preparation) "
 )
 
 
@@ -234,6 +235,7 @@ _REPLIES: dict[str, object] = {
     **{f"service {step}": {"is": "Findings"} for step in ("check", "check-paths", "manager-check", "hand-back")},
     **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
     **{f"service {step}": [] for step in ("sockets", "sample-files", "check-writes")},
+    "service plan-preparation": {"node": "n2"},
     "volume used": {"bytes": 1},
     "volume stage": True,
     "volume state": {"role": "Primary", "disk": "UpToDate", "size": 1, "peers": []},

@@ -12,6 +12,7 @@ from hasys.cli.commands.protect import jobs, proposal
 from hasys.cli.commands.protect.proof import ProofPlan, plan_proof, run_proof
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
+from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import concat, msg
@@ -26,6 +27,7 @@ from hasys.workflows.installation import modules
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.jobs import add_jobs, extend_manifest
+from hasys.workflows.protection.preparation import derive_needs
 
 
 def protect_without_module(request: Request) -> None:
@@ -57,9 +59,10 @@ def protect_without_module(request: Request) -> None:
                     port=ports[0],
                 )
             )
-    _check_findings(request, profile)
+    standbys = _check_findings(request, profile, objects)
     proof = _plan_proof(request, objects)
     if _is_confirmed(request, plan.manifest):
+        standbys.prepare()
         apply_or_roll_back(
             profile,
             request.group,
@@ -87,19 +90,19 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
             "the other nodes get this postgresql.conf and pg_hba.conf; their own go to the quarantine if they differ",
         )
         needed, findings = replace(needed, users=(), groups=()), Findings(warnings=(note,))
-    _check_findings(request, replace(profile, prerequisites=needed, findings=findings))
-    plan = run_with_client(
-        lambda cluster: modules.plan_install(
-            cluster, definition, group, request.nodes, values, site_addresses=request.site_addresses,
-            on_progress=print_message,
-        )
-    )  # fmt: skip
-    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
-    plan = replace(plan, command="hasys protect", display_name=request.display_name)
+    if findings.obstacles and not request.force:  # The module's own checks would report only one of them.
+        _report_findings(request, findings)
+    try:
+        plan, refusal = _plan_module(request, definition, values), None
+    except Refused as error:  # The preparation may install what another node lacks.
+        plan, refusal = _plan_module(request, definition, values, is_provisional=True), error
     manifests = modules.load_manifest(definition, plan.manifest)
     request.report.propose(plan.manifest, manifests.objects, plan.values)
     run_with_client(lambda cluster: workflow.check_manifests(cluster, manifests))
     proposal.print_group(group, manifests.objects)
+    standbys = _check_findings(request, replace(profile, prerequisites=needed, findings=findings), manifests.objects)
+    if refusal is not None and not standbys.has_work:
+        raise refusal
     for line in plan.warnings:
         request.report.warn(line)
     if plan.addresses is not None:
@@ -117,6 +120,11 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
     proof = _plan_proof(request, manifests.objects)
     if not _is_confirmed(request, plan.manifest):
         return
+    standbys.prepare()
+    if refusal is not None:
+        shown, plan = plan.warnings, _plan_module(request, definition, values)
+        for line in (line for line in plan.warnings if line not in shown):
+            request.report.warn(line)
 
     def install() -> None:
         run_with_client(
@@ -135,11 +143,31 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
     _report_result(request, proof)
 
 
-def _check_findings(request: Request, profile: ServiceProfile) -> None:
-    """Print the warnings about this node and the others, and refuse if there is an obstacle."""
-    others = run_with_client(lambda cluster: workflow.check_other_nodes(cluster, request.nodes, profile.prerequisites))
-    obstacles = (*profile.findings.obstacles, *others.obstacles)
-    for line in (*profile.findings.warnings, *others.warnings, *(obstacles if request.force else ())):
+def _plan_module(
+    request: Request, definition: Module, values: dict[str, str], *, is_provisional: bool = False
+) -> modules.InstallPlan:
+    plan = run_with_client(
+        lambda cluster: modules.plan_install(
+            cluster, definition, request.group, request.nodes, values, site_addresses=request.site_addresses,
+            is_provisional=is_provisional, on_progress=print_message,
+        )
+    )  # fmt: skip
+    manifest = with_display_name(plan.manifest, request.display_name)
+    return replace(plan, manifest=manifest, command="hasys protect", display_name=request.display_name)
+
+
+def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence[pb.Object]) -> Standbys:
+    """Print the plans for the other nodes and the warnings about all, and refuse if there is an obstacle."""
+    needs = derive_needs(request.group, profile.prerequisites, objects, request.jobs, request.skipped)
+    standbys = plan_standbys(needs, profile.prerequisites, request.nodes, request.report)
+    own, others = profile.findings, standbys.findings
+    _report_findings(request, Findings((*own.obstacles, *others.obstacles), (*own.warnings, *others.warnings)))
+    return standbys
+
+
+def _report_findings(request: Request, findings: Findings) -> None:
+    obstacles = findings.obstacles
+    for line in (*findings.warnings, *(obstacles if request.force else ())):
         request.report.warn(line)
     if obstacles and not request.force:
         request.report.obstacles += obstacles

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
+from hasys.model.coded_messages import msg
+from hasys.model.errors import NotFound
 from hasys.model.preparation import Needs, StandbyPlan
 from hasys.model.service_protection import Findings, Prerequisites
 from hasys.workflows.protection import preparation
 from hasys.workflows.protection.protect import check_other_nodes
+from hasys.workflows.protection.repair import add_differences
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,10 +41,29 @@ def plan_standbys(needs: Needs, needed: Prerequisites, nodes: Sequence[str], rep
     """Print the plans. In a cluster with older members, whatever is ``needed`` and missing is an obstacle instead."""
     if not run_with_client(preparation.can_prepare):
         return Standbys(needs, (), run_with_client(lambda cluster: check_other_nodes(cluster, nodes, needed)))
+    with suppress(NotFound):  # The group is new.
+        needs = add_differences(needs, run_with_client(lambda cluster: cluster.differences(needs.group)).differences)
     plans = run_with_client(lambda cluster: preparation.plan_preparation(cluster, needs, nodes))
+    plans = [_relax(plan, needed) for plan in plans]
     report.standby_steps = {plan.node: list(plan.steps) for plan in plans if plan.steps}
     for plan in plans:
         for line in preparation.describe_plan(plan, needs.source):
             print_message(line)
     obstacles = tuple(line for plan in plans for line in plan.findings.obstacles)
     return Standbys(needs, plans, Findings(obstacles, tuple(line for plan in plans for line in plan.findings.warnings)))
+
+
+def _relax(plan: StandbyPlan, needed: Prerequisites) -> StandbyPlan:
+    """A node that cannot be prepared is left alone. That is no obstacle if it has what a lone service requires."""
+    obstacles, warnings = plan.findings.obstacles, plan.findings.warnings
+    if plan.has_work or not obstacles:
+        return plan
+    if (
+        len(needed.units) == 1
+        and not run_with_client(lambda cluster: check_other_nodes(cluster, [plan.node], needed)).obstacles
+    ):
+        obstacles, warnings = (), (*warnings, *obstacles)
+    note = msg(
+        "preparation.impossible", "{node} cannot be prepared, so it gets no users, packages or files", node=plan.node
+    )
+    return replace(plan, steps=(), findings=Findings(obstacles, (*warnings, note) if plan.steps else warnings))
