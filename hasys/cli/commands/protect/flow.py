@@ -9,6 +9,7 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
 from hasys.cli.commands.protect import jobs, proposal
+from hasys.cli.commands.protect.local_parts import with_local_parts
 from hasys.cli.commands.protect.proof import ProofPlan, plan_proof, run_proof
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
@@ -39,7 +40,7 @@ def protect_without_module(request: Request) -> None:
             cluster, profile, request.group, request.nodes, request.address, request.site_addresses
         )
     )
-    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name), jobs=request.jobs)
+    plan = replace(plan, manifest=_complete_manifest(plan.manifest, request), jobs=request.jobs)
     objects = workflow.load_manifest(plan.manifest).objects
     request.report.propose(plan.manifest, objects)
     proposal.print_group(request.group, objects)
@@ -152,8 +153,12 @@ def _plan_module(
             is_provisional=is_provisional, on_progress=print_message,
         )
     )  # fmt: skip
-    manifest = with_display_name(plan.manifest, request.display_name)
+    manifest = _complete_manifest(plan.manifest, request)
     return replace(plan, manifest=manifest, command="hasys protect", display_name=request.display_name)
+
+
+def _complete_manifest(manifest: str, request: Request) -> str:
+    return with_local_parts(with_display_name(manifest, request.display_name), request.skipped)
 
 
 def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence[pb.Object]) -> Standbys:
