@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import socket
+from collections.abc import Iterator
+from contextlib import suppress
 
 from hasys.comparison.job_inventory import LocalJob
 from hasys.comparison.job_usage import JobUsage, find_usage
@@ -12,6 +15,7 @@ from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.packages import PackageDatabase
 from hasys.comparison.units import read_unit
 from hasys.model.coded_messages import msg
+from hasys.model.compose import unit_of
 from hasys.model.scheduled_jobs import PERIODIC_DIRS, JobScope, is_file_in
 
 _CLIENTS = {
@@ -38,6 +42,7 @@ _WEB_SERVER = re.compile("nginx|apache|httpd|caddy")
 _URL = re.compile(r"\b(?:curl|wget|lynx)\b.*?\bhttp(s?)://(?:[^\s/@]+@)?([\w.-]+)(?::(\d{1,5}))?([^\s'\"]*)")
 _DISPATCHER = re.compile(r"run-parts\b.*/etc/cron\.(hourly|daily|weekly|monthly|yearly)\b|\brun-crons\b")
 _HASYS_COMMAND = re.compile(r"(?<![\w.-])hasys[ \t]+[a-z-]")
+_CONTAINERS_DIR = "/var/lib/docker/containers"
 _SHARED_USERS = ("root", "nobody", "daemon")
 
 
@@ -114,8 +119,18 @@ def _find_unit(machine: Machine, job: LocalJob, usage: JobUsage, scope: JobScope
     for unit in scope.units:
         if words & {unit, re.sub(r"@.*\.", ".", unit)} or files.intersection(read_unit(machine, unit).files[:1]):
             return unit
-    arguments = " ".join(re.findall(r"\b(?:docker|podman)\b.*", usage.text))
-    return next((word for word in re.findall(r"[\w.-]+", arguments) if word in scope.words), "")
+    return next((unit for unit in map(unit_of, _list_projects(machine, usage)) if unit in scope.units), "")
+
+
+def _list_projects(machine: Machine, usage: JobUsage) -> Iterator[str]:
+    """Yield the Compose projects that a job may name, directly or through one of their containers."""
+    words = re.findall(r"\w[\w.-]*", " ".join(re.findall(r"\bdocker\b.*", usage.text)))
+    yield from (word[: end.start()] for word in words for end in re.finditer("[-_]|$", word))
+    for container in machine.list_directory(_CONTAINERS_DIR) if words else ():
+        with suppress(ValueError, LookupError, TypeError):
+            config = json.loads(machine.read_bytes(f"{_CONTAINERS_DIR}/{container}/config.v2.json"))
+            if config["Name"].removeprefix("/") in words:
+                yield config["Config"]["Labels"]["com.docker.compose.project"]
 
 
 def _find_path(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:

@@ -45,8 +45,6 @@ class JobScope:
     directories: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
-    words: tuple[str, ...] = ()
-    """Further names, such as those of containers."""
 
 
 @dataclass(frozen=True, slots=True)

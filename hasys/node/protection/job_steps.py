@@ -6,25 +6,22 @@ import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from hasys.api.client import Client, from_node_config
 from hasys.api.schema.node_steps import schedule_steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.config import NodeConfig
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.certificates.ca_distribution import current_members
+from hasys.node.preparation.channel import open_channel
 from hasys.node.protection.job_runs import list_running
 from hasys.node.protection.job_search import MachineWithReplicas
 from hasys.resources.scheduled_jobs.definitions import Definition, export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.job_files import JobFiles
 from hasys.util import dataclass_json
-from hasys.util.offers import MAX_READ_BYTES, Offer
-from hasys.v1 import api_pb2 as api
+from hasys.util.offers import DESCRIPTION, Offer
 
 
 def get_handlers(config: NodeConfig) -> Handlers:
@@ -76,17 +73,8 @@ def _install(config: NodeConfig, group: str, name: str, source: str) -> None:
 
 
 async def _read_offer(config: NodeConfig, name: str, source: str) -> bytes:
-    context, content = from_node_config(config), b""
-    servers = next(member.api_endpoints for member in await current_members(config, context) if member.name == source)
-    async with Client(replace(context, servers=servers, follow_leader=False)) as client:
-        while True:
-            request = api.ReadOfferRequest(
-                offer=name, ranges=[api.FileRange(offset=len(content), length=MAX_READ_BYTES)]
-            )
-            (part,) = (await client.call("/hasys.v1.Nodes/ReadOffer", request, api.ReadOfferResponse, 30)).parts
-            if not part:
-                return content
-            content += part
+    async with open_channel(config, source, name) as channel:
+        return b"".join([part async for part in channel.stream(DESCRIPTION)])
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 
 import pytest
@@ -70,7 +71,7 @@ def protect(office: Office) -> str:
     office["n2"].run("echo '* * * * * touch /run/own-job' | crontab -")
     office["n1"].run(_UNITS + _JOBS)
     before = office["n1"].run(_DEFINITIONS).output
-    taken, _, left = office.sh("n1", f"hasys protect nginx --address {VIP} --yes").output.partition(
+    taken, _, left = office.sh("n1", f"hasys protect nginx --address {VIP} --proof none --yes").output.partition(
         "stay on this server"
     )
     assert all(name in taken for name in ("dump.timer", "cron.d/site", "cron.hourly/site", "logrotate.d/site"))
@@ -131,3 +132,42 @@ def test_fence_ends_the_runs_and_a_boot_starts_none(images: Images) -> None:
         wait_for(office, "n2", "test -e /run/own-job")
         office.sh("n2", "! systemctl is-active dump.timer nginx && ! pgrep -f 'hasys[.]reconciler'")
         assert not any(runs(office, "n2", job) for job in _EACH_MINUTE)
+
+
+_SITE = Software(
+    ["nginx cron certbot"],
+    r"""
+useradd -m deploy; install -do deploy /backup
+printf '#!/bin/sh\ntar cf /backup/site.tar -C /var/www .\n' >/usr/local/bin/save; chmod +x /usr/local/bin/save
+echo '0 0 30 2 * /usr/local/bin/save' | crontab -u deploy -
+echo '@daily root du /var/www' >/etc/cron.d/usage
+printf '[Timer]\nOnCalendar=yearly\n' >/etc/systemd/system/report.timer
+printf '[Service]\nType=oneshot\nExecStart=/bin/true\n' >/etc/systemd/system/report.service
+""",
+)
+
+
+def test_jobs_reach_an_empty_standby_and_can_be_changed(images: Images) -> None:
+    with open_office(images, _SITE) as office:
+        options = "--path /etc/letsencrypt --skip /etc/cron.d/usage --proof none"
+        assert "and redundant" in office.sh("n1", f"hasys protect nginx --address {VIP} {options} --yes").output
+        office.sh(
+            "n2", "crontab -lu deploy | grep gate && ! systemctl is-active certbot.timer && ! ls /etc/cron.d/usage"
+        )
+
+        office.sh("n1", "crontab -lu deploy | sed 's/^0 0 30 2/* * * */; $a @daily ls /var/www' | crontab -u deploy -")
+        wait_for(office, "n1", "hasys diff nginx --json | grep unprotected-job")
+        office.sh("n1", "hasys diff nginx --fix --yes", check=False)
+        office.sh("n2", "crontab -lu deploy | grep '^[*]'")
+        advice = re.findall(
+            r"'(hasys protect [^']*--path[^']*)'", office.sh("n1", "hasys diff nginx", check=False).output
+        )
+        office.sh("n1", f"{advice[0]} report.timer --proof none --yes")
+        office.sh("n1", "hasys switchover nginx --yes")
+        wait_for(
+            office,
+            "n2",
+            "test -s /backup/site.tar && systemctl is-active certbot.timer && systemctl is-active report.timer",
+        )
+        office.sh("n2", "hasys unprotect nginx --unit report.timer --yes && ! systemctl cat report.timer | grep hasys")
+        wait_for(office, "n2", "hasys status nginx -o json | grep '\"redundant\": true'")

@@ -11,6 +11,7 @@ from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.coverage import GroupState
 from hasys.comparison.machine import Machine
 from hasys.comparison.requirements import Requirements
+from hasys.model.compose import unit_of
 from hasys.model.crontab import Crontab, mask_secrets
 from hasys.model.difference_rules import NodeFact, assess
 from hasys.model.errors import Refused
@@ -356,3 +357,12 @@ def test_run_is_recognized_under_dash_and_bash(n1: Server) -> None:
     assert is_run_of(job, ["/bin/sh", "-c", "/opt/dump +%F", ""])
     assert is_run_of(job, ["/bin/bash", "/opt/dump", "+%F", ""])
     assert not is_run_of(job, ["/bin/sh", "-c", f"{GATE}/opt/dump +%F", ""])
+
+
+def test_job_that_enters_a_container_belongs_to_its_project(n1: Server) -> None:
+    config = '{"Name": "/named", "Config": {"Labels": {"com.docker.compose.project": "my-shop"}}}'
+    n1.write("/var/lib/docker/containers/1/config.v2.json", config)
+    for name in ("my-shop_db_1", "named", "my-shopping-db-1"):
+        n1.write(f"/etc/cron.d/{name}", f"@daily root docker exec {name} dump\n")
+    plan = find_jobs(JobScope((unit_of("my-shop"),)), root=str(n1.root))
+    assert plan.names == ("/etc/cron.d/my-shop_db_1", "/etc/cron.d/named")
