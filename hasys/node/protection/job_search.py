@@ -46,7 +46,7 @@ def find_jobs(
     group: str = "",
     root: str = "",
 ) -> JobPlan:
-    """Return the jobs for a group. Raises :class:`Refused` if ``add`` or ``skip`` names no job that it can have."""
+    """Return the jobs for a group. Raises :class:`Refused` if ``add`` names no job that it can have."""
     machine = MachineWithReplicas(root)
     machine.begin_pass(())
     packages = open_database(machine)

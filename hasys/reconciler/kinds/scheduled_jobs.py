@@ -65,6 +65,6 @@ class GateMaintainer:
 
 
 async def wire(agent: Components) -> None:
-    open_files = partial(JobFiles, quarantine_dir=agent.config.quarantine_index_dir)
+    open_files: Callable[[str], JobFiles] = partial(JobFiles, quarantine_dir=agent.config.quarantine_index_dir)
     agent.services[OPEN_JOB_FILES] = open_files
     agent.start(GateMaintainer(agent.node, agent.cache, open_files))

@@ -25,6 +25,7 @@ from hasys.comparison.units import read_unit
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import msg
 from hasys.model.crontab import DISABLED_PREFIX, CronLine, Crontab
+from hasys.model.preparation import CRON_PLACEHOLDER
 from hasys.resources.scheduled_jobs import templates
 from hasys.util import systemd
 from hasys.util.files import read_or_empty, replace_file, replace_symlink
@@ -257,7 +258,7 @@ class JobFiles:
 
     def quarantine(self, name: str) -> None:
         """Keep a copy of a file that is about to lose content."""
-        if self.read(name):
+        if self.read(name) not in ("", CRON_PLACEHOLDER):
             reason = msg("jobs.quarantined", "the definition of a scheduled job was replaced or removed")
             origin, path = Origin("ScheduledJobs", self.group, "jobs", name, reason), self.path(name)
             parent = self._quarantine_dir.with_name("replaced-jobs")

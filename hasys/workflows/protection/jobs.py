@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import yaml
 from google.protobuf.json_format import MessageToDict
 
+from hasys.api.schema.differences import evaluate
 from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.kinds.scheduled_jobs import KIND, list_sources
 from hasys.api.schema.manifest import Manifests, load
@@ -172,6 +173,14 @@ async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[s
     await _apply(cluster, resource, timeout)
     for node in sorted(nodes, key=lambda node: node == holder):
         await call_step(cluster, node, schedule_steps.release(group, list(jobs), holder))
+
+
+async def has_job_differences(cluster: Client, group: str) -> bool:
+    """Return whether the nodes differ in a job. Their facts are some seconds older than the last copy."""
+    differences = evaluate((await cluster.get("Group", group)).group)
+    return any(
+        item.needs_attention and item.key.startswith((names.JOB_KEY, names.UNPROTECTED_KEY)) for item in differences
+    )
 
 
 def _update(field: MutableSequence[str], added: Iterable[str], removed: Collection[str] = ()) -> None:

@@ -32,7 +32,7 @@ from hasys.workflows.node_calls import (
 )
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection, service_manifest
-from hasys.workflows.protection.jobs import add_jobs, hold_jobs, wait_for_runs
+from hasys.workflows.protection.jobs import add_jobs, has_job_differences, hold_jobs, wait_for_runs
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.protection.unprotect import read_boot_units, unprotect_group
@@ -248,7 +248,7 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
         view = (await cluster.status(group)).groups[0]
         if view.redundant:
             return ""
-        if view.only_differences:
+        if view.only_differences and not await has_job_differences(cluster, group):
             break
     return get_prose(view, "alone") or get_prose(view, "reason") or view.phase
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Sequence
@@ -25,6 +26,22 @@ from hasys.workflows.protection.protect import read_claims
 def split_jobs(words: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return the words that name no job, and those that do."""
     return [word for word in words if not is_job_name(word)], [word for word in words if is_job_name(word)]
+
+
+def separate_added_jobs(units: Sequence[str], paths: Sequence[str]) -> tuple[list[str], list[str], list[str]]:
+    """Return the services, the paths and the jobs that the command line names for a new group."""
+    (services, timers), (others, files) = split_jobs(units), split_jobs(paths)
+    if timers and not services:
+        raise Refused(
+            msg(
+                "jobs.group_required",
+                "{name} is a scheduled job; name its service too, or an existing group with --group",
+                name=timers[0],
+            )
+        )
+    if files and all(map(os.path.isfile, files)) and run_with_client(read_claims).level < cluster_level.APPLICATIONS:
+        return services, [os.path.realpath(path) for path in paths], timers  # Such a file becomes a ConfigFile.
+    return services, others, timers + files
 
 
 def plan_jobs(request: Request, directories: Sequence[str]) -> Request:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -15,7 +16,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_o
 from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
-from hasys.cli.commands.protect import addition, flow, proposal, selection
+from hasys.cli.commands.protect import addition, flow, jobs, proposal, selection
 from hasys.cli.commands.protect.directory_checks import with_directory_obstacles
 from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
@@ -24,6 +25,7 @@ from hasys.cli.output_translation import translate
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.scheduled_jobs import is_job_name
 from hasys.model.service_protection import ServiceProfile
 from hasys.modules.builtin import builtin_modules
 from hasys.node.protection import inspection
@@ -42,7 +44,16 @@ from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 
-_PATH = click.Path(exists=True, resolve_path=True)
+
+class _PathOrJob(click.Path):
+    """A real path, or the name of a job, which may be a line of a crontab or a link in /etc/cron.daily."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        name = next(filter(is_job_name, (value, os.path.abspath(value))), None)
+        return name or super().convert(value, param, ctx)
+
+
+_PATH = _PathOrJob(exists=True, resolve_path=True)
 
 
 def _resolve_skipped(context: click.Context, option: click.Parameter, words: Sequence[str]) -> tuple[str, ...]:
@@ -85,11 +96,11 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
 )  # fmt: skip
 @click.option(
     "--path", "added", multiple=True, type=_PATH, metavar="PATH",
-    help="Also replicate this directory or file. Can be repeated. Implies --no-module.",
+    help="Also replicate this directory or file, or add this job. Can be repeated. A path implies --no-module.",
 )  # fmt: skip
 @click.option(
     "--skip", "skipped", multiple=True, callback=_resolve_skipped, metavar="PATH|UNIT",
-    help="Leave out this directory, file or unit. Can be repeated. A path implies --no-module.",
+    help="Leave out this directory, file, unit or job. Can be repeated. A path implies --no-module.",
 )  # fmt: skip
 @click.option(
     "--set", "settings", multiple=True, metavar="NAME=ANSWER", help="Set a parameter of the module. Can be repeated."
@@ -150,6 +161,8 @@ def protect(
                     "group_change.merge_usage", "--merge needs --group, and no option for a new group such as --address"
                 )
             )
+        unit, added, added_jobs = jobs.separate_added_jobs(unit, added)
+        skipped, skipped_jobs = jobs.split_jobs(skipped)
         if not unit:
             application = selection.choose_application(skipped, may_ask=output != "json")
             unit, group = application.units, group or application.name
@@ -176,6 +189,8 @@ def protect(
             display_name,
             report,
             skipped,
+            added_jobs=added_jobs,
+            skipped_jobs=skipped_jobs,
             proof=proof_settings,
         )
         if choice is not None and (values := _resolve_module_values(request, choice, settings)) is not None:

@@ -30,7 +30,7 @@ class Request:
     display_name: str
     report: ProposalReport
     skipped: Sequence[str] = ()
-    """The arguments of ``--skip``: real paths, and the names of units and jobs."""
+    """The arguments of ``--skip``: real paths, and the names of units."""
     added_jobs: Sequence[str] = ()
     skipped_jobs: Sequence[str] = ()
     jobs: JobPlan = field(default_factory=JobPlan)
