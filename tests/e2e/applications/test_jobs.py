@@ -143,14 +143,22 @@ echo '0 0 30 2 * /usr/local/bin/save' | crontab -u deploy -
 echo '@daily root du /var/www' >/etc/cron.d/usage
 printf '[Timer]\nOnCalendar=yearly\n' >/etc/systemd/system/report.timer
 printf '[Service]\nType=oneshot\nExecStart=/bin/true\n' >/etc/systemd/system/report.service
+cp /etc/systemd/system/{report,slow}.timer
+cat >/etc/systemd/system/slow.service <<'END'
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c 'until [ -d /etc/hasys-jobs ]; do sleep 1; done; sleep 15; systemctl is-active nginx >/run/slow'
+END
 """,
 )
 
 
 def test_jobs_reach_an_empty_standby_and_can_be_changed(images: Images) -> None:
     with open_office(images, _SITE) as office:
-        options = "--path /etc/letsencrypt --skip /etc/cron.d/usage --proof none"
+        office["n1"].run("systemctl start --no-block slow.service")
+        options = "slow.timer --path /etc/letsencrypt --skip /etc/cron.d/usage --proof none"
         assert "and redundant" in office.sh("n1", f"hasys protect nginx --address {VIP} {options} --yes").output
+        office.sh("n1", "grep -x active /run/slow")
         office.sh(
             "n2", "crontab -lu deploy | grep gate && ! systemctl is-active certbot.timer && ! ls /etc/cron.d/usage"
         )

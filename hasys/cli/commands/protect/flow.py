@@ -27,7 +27,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import modules
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
-from hasys.workflows.protection.jobs import add_jobs, extend_manifest
+from hasys.workflows.protection.jobs import add_jobs, extend_manifest, wait_for_runs
 from hasys.workflows.protection.preparation import derive_needs
 
 
@@ -128,12 +128,14 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
             request.report.warn(line)
 
     def install() -> None:
+        source = request.nodes[0]
+        run_with_client(lambda cluster: wait_for_runs(cluster, group, source, request.jobs, print_message))
         run_with_client(
             lambda cluster: modules.execute_install(
                 cluster, plan, request.timeout, dry_run_first=False, on_progress=print_message, on_warning=warn
             )
         )
-        run_with_client(lambda cluster: add_jobs(cluster, group, request.nodes[0], request.jobs, request.timeout))
+        run_with_client(lambda cluster: add_jobs(cluster, group, source, request.jobs, request.timeout, warn))
 
     if values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
         install()
