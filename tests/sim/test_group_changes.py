@@ -10,6 +10,7 @@ import pytest
 
 from hasys.api.schema.kinds import MEMBER_KINDS
 from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
+from hasys.model.group_change import FileStamp
 from hasys.workflows.protection.group_change.layout import Layout, layout_of
 from tests.sim import test_interrupted_commands as interrupted
 from tests.sim.test_interrupted_commands import (
@@ -76,6 +77,13 @@ def test_impossible_changes_are_refused_beforehand() -> None:
         check_refused(cluster, ADD, "node_unreachable")
         cluster.must_run("protect", "--group", "db", "--skip", "./client", "--yes")
         assert cluster.machine.group("db").spec.local_paths == [str(Path("client").resolve())]
+
+
+def test_unit_of_a_standby_does_not_replace_the_files_of_the_active(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.cli.commands.protect.data_origin._sample", lambda *_: [FileStamp("digest", 1, 1)])
+    with prepared(Scenario("", (SERVICE, "switchover db --to n2"))) as cluster:
+        check_refused(cluster, f"{ADD} --path client", "active_has_data")
+        check_refused(cluster, "protect --group db --path /data/missing --yes", "only_elsewhere")
 
 
 def test_merge_is_undone_without_a_standby_that_was_lost_meanwhile() -> None:

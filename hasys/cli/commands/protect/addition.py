@@ -29,6 +29,7 @@ from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor, part_skipped_error
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
+from hasys.workflows.protection.jobs import wait_for_runs
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,12 +64,17 @@ def change_group(request: Addition) -> None:
     stored = run_with_client(lambda cluster: checks.fetch_changeable(cluster, group, request.merged))
     before, claims = layouts.layout_of(stored.values()), run_with_client(workflow.read_claims)
     request = _classify_words(request)
+    data_origin.check_present(request.paths, layouts.node_names(before), node)
     profile = new_parts.inspect(request.units, request.paths, request.skipped, node, group, before, claims)
     sockets = {part.unit: part.sockets for part in profile.parts}
     job_plan, gained_jobs = _plan_jobs(request, stored, profile)
     change = GroupChange(group, node, before, _edit(request, stored, profile, job_plan), sockets, jobs=gained_jobs)
     if change.after == before and not gained_jobs:
-        raise Refused(msg("group_change.nothing_to_do", "{group} already has this; nothing was changed", group=group))
+        request.report.effects = [
+            msg("group_change.nothing_to_do", "{group} already has this; nothing was changed", group=group)
+        ]
+        print_message(request.report.effects[0])
+        return
     run_with_client(lambda cluster: checks.check_change(cluster, change))
     obstacles = data_origin.check_origin(change, stored, request.paths)
     _print_plan(request, change, stored, profile)
@@ -78,6 +84,7 @@ def change_group(request: Addition) -> None:
         return
     if run_with_client(lambda cluster: execution.gather_groups(cluster, change, request.timeout, print_message)):
         change.after = _edit(request, stored, profile, job_plan)  # All units run here now, and show their links.
+    run_with_client(lambda cluster: wait_for_runs(cluster, group, node, job_plan, print_message))
     run_with_client(lambda cluster: execution.execute_change(cluster, change, request.timeout, print_message))
     flow.report_redundancy(group)
 

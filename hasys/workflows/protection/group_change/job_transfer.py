@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import schedule_steps
-from hasys.workflows.node_calls import call_step
+from hasys.model.coded_messages import msg
+from hasys.workflows.node_calls import CallError, call_step
+from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.protection.jobs import copy_jobs
 
 if TYPE_CHECKING:
@@ -23,6 +26,7 @@ class JobTransfer:
     holder: str
     jobs: Mapping[str, Sequence[str]]
     """The jobs by their former group, which is "" for those that had none."""
+    on_warning: ProgressCallback
 
     async def hold(self) -> None:
         """Put the jobs behind the group's gate on the holder, so that none starts a unit during the change."""
@@ -32,10 +36,19 @@ class JobTransfer:
     async def complete(self, nodes: Sequence[str]) -> None:
         if self.jobs:
             await self.hold()  # Until a merged group is deleted, the agent restores its gates.
-            await copy_jobs(self.cluster, self.group, self.holder, nodes)
-        for former in filter(None, self.jobs):
-            for node in nodes:
-                await call_step(self.cluster, node, schedule_steps.release(former, None, ""))
+            try:
+                await copy_jobs(self.cluster, self.group, self.holder, nodes)
+                for former, node in product(filter(None, self.jobs), nodes):
+                    await call_step(self.cluster, node, schedule_steps.release(former, None, ""))
+            except CallError as error:  # The comparison reports what a node lacks, and an undo would be an outage.
+                self.on_warning(
+                    msg(
+                        "group_change.jobs_not_copied",
+                        "the jobs were not copied ({error}); run 'hasys diff {group} --fix'",
+                        error=error,
+                        group=self.group,
+                    )
+                )
 
     async def undo(self, nodes: Sequence[str]) -> None:
         for former, names in self.jobs.items():

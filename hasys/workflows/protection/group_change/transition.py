@@ -94,7 +94,7 @@ class Transition:
         self._nodes = sorted(layouts.node_names(change.before), key=lambda node: node == change.holder)
         """The nodes to call, with the holder last."""
         self._absent: list[str] = []
-        self._jobs = JobTransfer(cluster, change.group, change.holder, change.jobs)
+        self._jobs = JobTransfer(cluster, change.group, change.holder, change.jobs, on_progress)
 
     async def run(self) -> None:
         """Reach the target layout, with its groups running. Raises ``HasysError``."""
