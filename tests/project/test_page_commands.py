@@ -17,6 +17,7 @@ SHARED_OPTIONS = {
     "form/NameFields.tsx": (*INSTALLERS, "new postgresql"),
     "pages/new/ModuleQuestions.tsx": ("protect", "module upgrade"),
     "pages/new/ModuleUpload.tsx": ("module install", "module upgrade"),
+    "pages/new/ProofFields.tsx": ("protect",),
     "pages/new/ProposalSteps.tsx": (*INSTALLERS, "module upgrade"),
     "pages/new/SiteAddressFields.tsx": INSTALLERS,
     "pages/servers/JoinProgress.tsx": ("member add",),

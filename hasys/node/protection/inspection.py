@@ -263,6 +263,9 @@ def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = 
         )
     uids, gids = _find_owners((*files, *(path for directory in directories for path in _list_contents(directory))))
     excluded = tuple(path for path in skipped if is_within(path, directories))
+    # Each node keeps the keys with which its users log in.
+    excluded += ("/home/*/.ssh",) if "/home" in directories else ()
+    excluded += tuple(sorted({f"{user.pw_dir}/.ssh" for user in pwd.getpwall() if user.pw_dir in directories}))
     needed = Prerequisites(node, "", users=_find_users(uids), groups=_find_groups(gids), directories=directories)
     return ServiceProfile(
         "", needed, data_directories=directories, excluded=excluded, files=tuple(filter(None, files.values()))

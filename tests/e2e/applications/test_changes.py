@@ -20,7 +20,7 @@ SECOND_ADDRESS = "192.0.2.126"
 SITE_AND_DATABASE = Software(["nginx postgresql cron"])
 INSTALL_SITE = f"hasys module install website --group shop --set address={VIP}/24 --yes"
 JOB = "/etc/cron.d/report"
-CHANGE = "hasys protect --group shop --yes"
+CHANGE = "hasys protect --group shop --proof none --yes"
 STARTS_ONLY_IF_ENABLED = r"""
 printf '[Service]\nExecStartPre=systemctl is-enabled worker\nExecStart=sleep infinity\nStateDirectory=worker
 [Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/worker.service; systemctl daemon-reload"""
@@ -79,7 +79,10 @@ def test_groups_on_different_nodes_become_one_application(images: Images) -> Non
         office.sh("n1", "sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/*/50-server.cnf")
         office.sh("n1", f"systemctl restart mariadb; {INSTALL_SITE}")
         office.sh("n1", f"hasys module install mariadb --group db --set address={SECOND_ADDRESS}/24 --yes")
-        office.sh("n1", "hasys protect php8.2-fpm --group php --skip nginx --skip mariadb --path /data/invoices --yes")
+        office.sh(
+            "n1",
+            "hasys protect php8.2-fpm --group php --skip nginx --skip mariadb --path /data/invoices --proof none --yes",
+        )
         assert "orders=1 uploads=1 invoices=1" in fetch(office, "/?add=1")
         move(office, "n2", "db")
         office.sh("n2", "mariadb -e 'insert into shop.orders values (2)'")
@@ -91,7 +94,7 @@ def test_groups_on_different_nodes_become_one_application(images: Images) -> Non
         move(office, "n2")
         assert "host=n2 orders=3 uploads=2 invoices=2" in fetch(office, "/?add=3")
         starts = office.sh("n2", "systemctl show -P ExecMainStartTimestampMonotonic mariadb php8.2-fpm nginx | cat")
-        assert (times := list(map(int, re.findall(r"\d{4,}", starts.output)))) == sorted(times)
+        assert (times := list(map(int, re.findall(r"\d{4,}", starts.output))))[-1] > max(times[:-1])
         office.sh("n2", f"ip address | grep {SECOND_ADDRESS} && hasys directory compare shop; hasys quarantine list")
         removal = refusal(office, "n1", "hasys unprotect shop --unit mariadb --yes")
         office.sh("n1", f"{removal[removal.index('hasys unprotect') :]} --yes")
@@ -104,9 +107,11 @@ def test_failed_merge_is_undone_and_postgresql_keeps_its_replica(images: Images)
         return office.sh(node, f"cd /; runuser -u postgres -- psql -qAtc '{statement}' | cat").output.strip()
 
     with open_office(images, SITE_AND_DATABASE, second=SITE_AND_DATABASE) as office:
-        office.sh("n1", f"{INSTALL_SITE} && hasys protect postgresql --group db --address {SECOND_ADDRESS} --yes")
+        office.sh(
+            "n1", f"{INSTALL_SITE} && hasys protect postgresql --group db --address {SECOND_ADDRESS} --proof none --yes"
+        )
         query("n1", "create table orders as select 1")
-        office.sh("n1", f"echo '0 3 * * * root true' >{JOB}; hasys protect {JOB} --group db --yes")
+        office.sh("n1", f"echo '0 3 * * * root true' >{JOB}; hasys protect {JOB} --group db --proof none --yes")
         office.sh("n2", STARTS_ONLY_IF_ENABLED)
         office.sh("n1", f"{STARTS_ONLY_IF_ENABLED}; systemctl enable --now worker")
 

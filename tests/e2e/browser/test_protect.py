@@ -20,7 +20,7 @@ from tests.e2e.browser import protecting
 from tests.e2e.browser.conftest import UI_TIMEOUT_MS
 from tests.e2e.browser.navigation import visit
 from tests.e2e.browser.page_texts import page_text
-from tests.e2e.browser.protecting import click, finish_task
+from tests.e2e.browser.protecting import TASK_TIMEOUT_MS, click, finish_task
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -35,6 +35,24 @@ mariadb -e "create database shop; create table shop.orders (item text); insert i
   create user app; grant all on shop.* to app"
 """
 NOTES_UNIT = "[Service]\nUser=notes\nExecStart=/usr/bin/python3 -m http.server 8000 --directory /srv/notes\n"
+APPLICATION = r"""
+cd /etc/systemd/system
+serve='[Service]\nExecStart=/usr/bin/python3 -m http.server --directory /srv/notes'
+printf "[Unit]\nWants=search.service\nAfter=search.service\n$serve 8000\n" >notes.service
+printf "$serve --bind 127.0.0.1 8001\n" >search.service
+printf '[Service]\nType=oneshot\nExecStart=/bin/touch /srv/notes/digest\n' >digest.service
+printf '[Timer]\nOnCalendar=daily\n[Install]\nWantedBy=timers.target\n' >digest.timer
+echo '<title>Notes</title>' >/srv/notes/index.html
+systemctl daemon-reload; systemctl start notes; systemctl enable --now digest.timer
+"""
+WORKER = r"""
+printf '[Service]\nExecStart=/bin/sleep infinity\n' >/etc/systemd/system/worker.service; systemctl start worker
+"""
+WRITE_AS_THE_SERVICE = """
+cgroup=$(findmnt -nfo TARGET -t cgroup2)$(systemctl show -P ControlGroup notes)
+setsid -f sh -c "echo 0 >$cgroup/cgroup.procs; exec >/srv/invoices/1 3>/srv/drafts/1; echo paid; echo a >&3
+  sleep 900" >/dev/null 2>&1 </dev/null
+"""
 
 
 @pytest.fixture
@@ -117,7 +135,7 @@ def test_mariadb_keeps_its_data_through_protection_a_module_change_and_removal(
     assert query(servers, servers.machine("n2").address(), "do 0") == ["keyboard", "mouse"]
 
 
-def test_editor_prepares_a_node_and_installs_an_own_module_with_approvals(
+def test_editor_sees_the_preparation_and_installs_an_own_module_with_approvals(
     browser: Browser, servers: Cluster, tmp_path: Path
 ) -> None:
     def approve(code: str) -> None:
@@ -137,13 +155,11 @@ def test_editor_prepares_a_node_and_installs_an_own_module_with_approvals(
         page.get_by_label("Virtual IP").fill(ADDRESS)
         click(page, "en", "proposal.preview")
         protecting.approve_task(page, approve)
-        expect(page.get_by_role("alert")).to_contain_text("n2: user notes is missing")
-        page.get_by_role("button", name="Prepare n2").click()
-        protecting.approve_task(page, approve)
-        expect(page.get_by_role("dialog", name=re.compile("^Preview"))).to_be_visible()
-        protecting.approve_task(page, approve)
+        expect(protecting.wait_for_proposal(page, "en")).to_contain_text(re.compile("n2: .*user.* notes"))
         expect(protecting.wait_for_proposal(page, "en")).to_contain_text("/srv/notes is copied from n1")
 
+        uid, gid = shell(servers, "n1", "id -u notes; id -g notes").split()
+        shell(servers, "n2", f"groupadd -g {gid} notes; useradd -r -u {uid} -g notes notes")
         page.get_by_role("tab", name="From a module").click()
         page.locator("input[type=file]").set_input_files(tmp_path / "notes.hasys")
         page.get_by_label("The module's author has confirmed").check()
@@ -174,3 +190,52 @@ def test_wizard_replicates_a_directory_that_the_nodes_do_not_have_yet(browser: B
         expect(page.get_by_role("alert")).to_have_count(0, timeout=protecting.TASK_TIMEOUT_MS)
         page.get_by_role("button", name="Save", exact=True).click()
         assert servers.wait_redundant("files", timeout=90) == "n2"
+
+
+@pytest.mark.parametrize("language", ["en", "ko"])
+def test_application_is_protected_and_extended(
+    browser: Browser, servers: Cluster, language: str, tmp_path: Path
+) -> None:
+    def confirm(name: str, action: str, *expected: str) -> None:
+        click(page, language, "proposal.preview")
+        proposal = protecting.wait_for_proposal(page, language)
+        page.screenshot(path=tmp_path / f"{name}-proposal.png", full_page=True)
+        for text in expected:
+            expect(proposal).to_contain_text(text)
+        click(page, language, action)
+        print(finish_task(page, language))
+        expect(page.get_by_role("link", name=page_text(language, "protect.addParts"))).to_be_visible()
+
+    def choose(path: str, action: str) -> None:
+        row = page.get_by_role("listitem").filter(has=page.get_by_text(f"data:{path}", exact=True))
+        row.wait_for(timeout=TASK_TIMEOUT_MS)
+        page.screenshot(path=tmp_path / f"{Path(path).name}-reported.png", full_page=True)
+        row.get_by_role("link", name=page_text(language, action)).click()
+
+    for node in servers.nodes:
+        for directory in ("/srv/notes", "/srv/invoices", "/srv/drafts"):
+            booted.disk_at(servers.machine(node), directory)
+    shell(servers, "n1", APPLICATION)
+    with open_manager(browser, servers, language) as page:
+        units = "notes.service, search.service"
+        protecting.describe_service(page, language, node="n1", unit=units, address=ADDRESS, name="notes")
+        topics = (page_text(language, f"proposal.topic_{topic}") for topic in ("standby", "proof"))
+        confirm("new", "protect.start", "search.service: ", "digest.timer: ", "/srv/notes", *topics)
+
+        shell(servers, "n1", WRITE_AS_THE_SERVICE + WORKER)
+        first_process = shell(servers, "n1", "systemctl show -P MainPID notes")
+        page.get_by_role("link", name=page_text(language, "protect.addParts")).click()
+        page.get_by_label(page_text(language, "protect.part_unit")).first.fill("worker")
+        page.keyboard.press("Enter")
+        confirm("unit", "protect.change", "worker.service: ")
+        choose("/srv/drafts", "protect.ignoreReported")
+        confirm("ignore", "protect.change", "/srv/drafts")
+        assert shell(servers, "n1", "systemctl show -P MainPID notes") == first_process
+        choose("/srv/invoices", "protect.addReported")
+        confirm("path", "protect.change", "/srv/invoices")
+    servers.wait_redundant("notes", timeout=90)
+    servers.hasys("switchover", "notes", "--to", "n2", timeout=90)
+    assert shell(servers, "n2", "cat /srv/invoices/1; ls /srv/drafts; systemctl is-active worker").split() == [
+        "paid",
+        "active",
+    ]

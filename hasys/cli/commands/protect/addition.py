@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -13,12 +14,15 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.protect import data_origin, flow, jobs, proposal, selection
+from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.group_change import PathCheck
 from hasys.model.scheduled_jobs import JobPlan
-from hasys.model.service_protection import ServiceProfile
+from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.node.protection import new_parts, path_changes
+from hasys.node.protection.application_paths import HOMES
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services.directory import allows_split_brain
 from hasys.workflows.node_calls import call_step
@@ -30,6 +34,7 @@ from hasys.workflows.protection.group_change.editor import GroupEditor, part_ski
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
 from hasys.workflows.protection.jobs import wait_for_runs
+from hasys.workflows.protection.preparation import derive_needs
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +84,15 @@ def change_group(request: Addition) -> None:
     obstacles = data_origin.check_origin(change, stored, request.paths)
     _print_plan(request, change, stored, profile)
     jobs.print_jobs(job_plan, request.report)
-    _check_findings(request, change, profile, obstacles)
+    standbys = _plan_standbys(request, change, profile, job_plan)
+    _check_findings(
+        request, change, profile, replace(standbys.findings, obstacles=(*obstacles, *standbys.findings.obstacles))
+    )
     if not _is_confirmed(request):
         return
     if run_with_client(lambda cluster: execution.gather_groups(cluster, change, request.timeout, print_message)):
         change.after = _edit(request, stored, profile, job_plan)  # All units run here now, and show their links.
+    standbys.prepare()
     run_with_client(lambda cluster: wait_for_runs(cluster, group, node, job_plan, print_message))
     run_with_client(lambda cluster: execution.execute_change(cluster, change, request.timeout, print_message))
     flow.report_redundancy(group)
@@ -153,12 +162,23 @@ def _print_plan(
         print_message(concat("  ", line))
 
 
-def _check_findings(request: Addition, change: GroupChange, profile: ServiceProfile, known: Sequence[str]) -> None:
+def _plan_standbys(request: Addition, change: GroupChange, profile: ServiceProfile, job_plan: JobPlan) -> Standbys:
+    """Print what the other nodes need for the new parts."""
+    needed = profile.prerequisites
+    needs = derive_needs(request.group, needed, list(change.after.values()), job_plan, request.skipped)
+    needs = replace(needs, units=tuple(part.unit for part in profile.parts), databases=())
+    has_needs = needs.units or needs.users or needs.groups or needs.jobs
+    return plan_standbys(needs, needed, layouts.node_names(change.after) if has_needs else (), request.report)
+
+
+def _check_findings(request: Addition, change: GroupChange, profile: ServiceProfile, known: Findings) -> None:
     """Print the warnings, and refuse if there is an obstacle."""
     paths = [p for p in effects.gained_paths(change.before, change.after) if p in layouts.mount_points(change.after)]
-    size = path_changes.measure(paths, profile.excluded)
-    obstacles = [*known, *profile.findings.obstacles]
-    obstacles += run_with_client(lambda cluster: checks.check_new_paths(cluster, change, paths, size))
+    local = [os.path.basename(path) for path in profile.excluded if os.path.dirname(path) == HOMES]
+    homes = (*os.listdir(HOMES), *local) if HOMES in paths else ()
+    check = PathCheck(tuple(paths), size=path_changes.measure(paths, profile.excluded), homes=homes)
+    obstacles = [*known.obstacles, *profile.findings.obstacles]
+    obstacles += run_with_client(lambda cluster: checks.check_new_paths(cluster, change, check))
     warnings = run_with_client(lambda cluster: checks.find_changed_roles(cluster, request.group, request.merged))
     if ports := service_manifest.udp_ports_without_reply_address(profile):
         warnings.append(
@@ -169,7 +189,7 @@ def _check_findings(request: Addition, change: GroupChange, profile: ServiceProf
                 port=ports[0],
             )
         )
-    for line in (*profile.findings.warnings, *warnings, *(obstacles if request.force else ())):
+    for line in (*profile.findings.warnings, *known.warnings, *warnings, *(obstacles if request.force else ())):
         request.report.warn(line)
     if obstacles and not request.force:
         request.report.obstacles += obstacles

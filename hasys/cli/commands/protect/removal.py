@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from hasys.api.schema.kinds.scheduled_jobs import list_sources
 from hasys.api.schema.local_paths import add_local_paths
+from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.node_steps import group_change_steps, service_steps
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.protect import proposal
@@ -17,6 +18,7 @@ from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import NotFound, Refused
 from hasys.model.scheduled_jobs import source_of
+from hasys.v1 import monitors_pb2 as mpb
 from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.protection.group_change import checks, effects, execution
@@ -103,6 +105,14 @@ def _find_unit(layout: Layout, group: str, name: str) -> str:
 def _remove(before: Layout, group: str, units: Sequence[str], paths: Sequence[str]) -> Layout:
     editor = GroupEditor(before, group)
     editor.remove([layouts.units(before)[unit] for unit in units])
+    if units:  # A proof without a request repeats the check of one unit, and would fail without that unit.
+        editor.remove(
+            [
+                ref
+                for ref, obj in editor.layout.items()
+                if _is_orphaned_proof(obj.monitor.spec, before, editor.layout, units)
+            ]
+        )
     if units and not any(ref.kind in SERVICE_KINDS for ref in editor.layout):
         raise Refused(
             msg("group_change.last_unit", "{group} would have no service; run 'hasys unprotect {group}'", group=group)
@@ -111,6 +121,13 @@ def _remove(before: Layout, group: str, units: Sequence[str], paths: Sequence[st
         editor.remove_path(path)
     add_local_paths(editor.spec, paths)
     return editor.finish({})
+
+
+def _is_orphaned_proof(spec: mpb.MonitorSpec, before: Layout, after: Layout, units: Sequence[str]) -> bool:
+    if not spec.HasField("proof"):
+        return False
+    kind, removed = monitor_type(spec), (obj.monitor.spec for ref, obj in before.items() if ref not in after)
+    return spec.service.unit in units or any(getattr(other, kind) == getattr(spec, kind) for other in removed)
 
 
 def _read_sockets(node: str, unit: str) -> tuple[str, ...]:

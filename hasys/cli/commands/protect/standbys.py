@@ -59,7 +59,8 @@ def _relax(plan: StandbyPlan, needed: Prerequisites) -> StandbyPlan:
     if plan.has_work or not obstacles:
         return plan
     if (
-        len(needed.units) == 1
+        needed.unit
+        and len(needed.units) == 1
         and not run_with_client(lambda cluster: check_other_nodes(cluster, [plan.node], needed)).obstacles
     ):
         obstacles, warnings = (), (*warnings, *obstacles)

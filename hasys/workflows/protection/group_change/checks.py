@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Invalid
@@ -136,12 +137,12 @@ async def _check_dependents(cluster: Client, change: GroupChange) -> None:
                 )
 
 
-async def check_new_paths(cluster: Client, change: GroupChange, paths: Sequence[str], size: int) -> list[str]:
-    """Return why the nodes cannot begin to replicate directories of ``size`` bytes."""
+async def check_new_paths(cluster: Client, change: GroupChange, check: PathCheck) -> list[str]:
+    """Return why the nodes cannot begin to replicate some directories."""
     units, groups = tuple(layouts.units(change.after)), tuple(layouts.group_names(change.before))
     obstacles: list[str] = []
-    for node in layouts.node_names(change.after) if paths else ():
-        request = PathCheck(tuple(paths), units, groups, 0 if node == change.holder else size)
+    for node in layouts.node_names(change.after) if check.directories else ():
+        request = replace(check, units=units, groups=groups, size=0 if node == change.holder else check.size)
         findings = await call_step(cluster, node, group_change_steps.check_paths(request))
         obstacles += (concat(node, ": ", line) for line in findings.obstacles)
     return obstacles

@@ -5,7 +5,9 @@ from __future__ import annotations
 import base64
 import zlib
 from collections.abc import Collection, Iterable, Iterator
-from typing import TypeAlias
+from typing import TypeAlias, cast
+
+from google.protobuf.message import Message
 
 from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of, unwrap, unwrap_resource
 from hasys.api.schema.resource_claims import mount_point_of
@@ -27,7 +29,7 @@ def layout_of(objects: Iterable[pb.Object]) -> Layout:
     for original in objects:
         if not (stored := metadata(original)).HasField("deleting"):
             obj = layout[ref_of(original)] = copy_object(original)
-            unwrap(obj).ClearField("status")
+            cast("Message", unwrap(obj)).ClearField("status")
             metadata(obj).CopyFrom(pb.Metadata(name=stored.name, group=stored.group, labels=stored.labels))
     return layout
 
