@@ -476,6 +476,11 @@ def test_unit_of_a_standby_does_not_replace_the_files_of_the_active(monkeypatch:
     monkeypatch.setattr("hasys.cli.commands.protect.data_origin._sample", lambda *_: [FileStamp("digest", 1, 1)])
     with prepared(Scenario("", (SERVICE, "switchover db --to n2"))) as cluster:
         check_refused(cluster, f"{ADD} --path client", "active_has_data")
+        check_refused(cluster, "protect --group db --path /data/missing --yes", "only_elsewhere")
+        for _ in range(2):
+            cluster.must_run("protect", "--group", "db", "--skip", "/data/missing", "--yes")
+        assert cluster.machine.group("db").spec.local_paths == ["/data/missing"]
+        assert cluster.run("protect", "worker", "--skip", "/data/missing").exit_status == 2
 
 
 def test_merge_is_undone_without_a_standby_that_was_lost_meanwhile() -> None:

@@ -53,7 +53,17 @@ class _PathOrJob(click.Path):
         return name or super().convert(value, param, ctx)
 
 
-_PATH = _PathOrJob(exists=True, resolve_path=True)
+_PATH = _PathOrJob(resolve_path=True)
+"""A path that is reported for an existing group may exist only on a former Active."""
+
+
+def _require_paths(added: Sequence[str], skipped: Sequence[str]) -> None:
+    """Raise a usage error for a path of a new group that does not exist. A skipped home may be on a Standby only."""
+    context, existing = click.get_current_context(), _PathOrJob(exists=True)
+    paths = {"added": added, "skipped": [path for path in _only_paths(skipped) if os.path.dirname(path) != HOMES]}
+    for option in context.command.params:
+        for path in paths.get(option.name or "", ()):
+            existing.convert(path, option, context)
 
 
 def _resolve_skipped(context: click.Context, option: click.Parameter, words: Sequence[str]) -> tuple[str, ...]:
@@ -70,8 +80,7 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
                     name=word,
                 )
             )
-        is_home = os.path.dirname(word) == HOMES  # It may exist only on a Standby.
-        return os.path.realpath(word) if is_home else str(_PATH.convert(word, option, context))
+        return str(_PATH.convert(word, option, context))
 
     return tuple(map(resolve, words))
 
@@ -161,6 +170,7 @@ def protect(
                     "group_change.merge_usage", "--merge needs --group, and no option for a new group such as --address"
                 )
             )
+        _require_paths(added, skipped)
         unit, added, added_jobs = jobs.separate_added_jobs(unit, added)
         skipped, skipped_jobs = jobs.split_jobs(skipped)
         if not unit:

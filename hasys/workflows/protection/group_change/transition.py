@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of
 from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.node_steps import group_change_steps, service_steps
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.resource_claims import mount_points_overlap
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused, TimedOut
@@ -239,9 +240,12 @@ class Transition:
         async for _ in Attempts(min(self._timeout, REPORT_TIMEOUT_SECONDS), 2 * POLL_SECONDS):
             try:
                 await self._operate(pb.OperationSpec.Start, name, node)
-            except OperationFailed:  # The leader assigns no group until the new workers have reported their replicas.
-                if (await self._read_status(name)).assignment.epoch != status.assignment.epoch:
-                    raise
+            except OperationFailed as error:
+                # The leader assigns no group until the new workers have reported their replicas.
+                if (current := await self._read_status(name)).assignment.epoch != status.assignment.epoch:
+                    # The operation's message would advise a retry, although the change is about to be undone.
+                    cause = get_prose(current.failures[node], "message") if node in current.failures else ""
+                    raise OperationFailed(cause or str(error)) from None
             else:
                 return
         await self._operate(pb.OperationSpec.Start, name, node)
