@@ -8,6 +8,8 @@ from ipaddress import ip_address
 
 BOOT_UNITS_LABEL = "boot-units"
 """The label of a SystemdUnit that lists its :attr:`UnitProfile.boot_units`, separated by spaces."""
+FIRST_LOGIN_ID = 1000
+"""Lower IDs belong to system accounts."""
 _LATER = {"omit_empty": True}
 """Marks a field that earlier versions do not have, and that is sent only if it is set."""
 
@@ -43,6 +45,7 @@ class Account:
     id: int
     primary_group: str = ""
     home: str = ""
+    shell: str = field(default="", metadata=_LATER)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,13 +12,13 @@ from pathlib import Path
 
 from hasys.comparison.machine import Accounts
 from hasys.model.coded_messages import msg
+from hasys.model.service_protection import FIRST_LOGIN_ID
 from hasys.node.preparation.blueprint import GROUP, USER, Account, list_names
 from hasys.node.preparation.journal import Move
 from hasys.util import commands
 from hasys.util.files import read_or_empty
 
 TIMEOUT_SECONDS = 120.0
-FIRST_LOGIN_ID = 1000
 _FIXED_IDS = (0, 65534)
 _DYNAMIC_IDS = range(61184, 65520)
 _ADMINISTRATOR_GROUPS = frozenset(("root", "sudo", "wheel", "admin", "docker", "lxd", "disk", "shadow"))

@@ -443,7 +443,7 @@ def _find_users(uids: Collection[int]) -> tuple[Account, ...]:
     """Return the local users with these IDs, except root. Users from a directory service are the same everywhere."""
     groups = {entry.gr_gid: entry.gr_name for entry in grp.getgrall()}
     return tuple(
-        Account(entry.pw_name, entry.pw_uid, groups.get(entry.pw_gid, str(entry.pw_gid)), entry.pw_dir)
+        Account(entry.pw_name, entry.pw_uid, groups.get(entry.pw_gid, str(entry.pw_gid)), entry.pw_dir, entry.pw_shell)
         for entry in pwd.getpwall()
         if entry.pw_uid and entry.pw_uid in uids
     )

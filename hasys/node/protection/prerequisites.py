@@ -14,7 +14,7 @@ from pathlib import Path
 from hasys.directories.kernel_support import check_kernel
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.service_protection import Account, Findings, Prerequisites
+from hasys.model.service_protection import FIRST_LOGIN_ID, Account, Findings, Prerequisites
 from hasys.node.protection.packages import PackageDatabase
 
 
@@ -107,8 +107,11 @@ def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, 
                 other=holder,
             )
         elif current is None:
-            details = ("--gid", account.primary_group, "--home-dir", account.home, "--shell", "/usr/sbin/nologin")
-            command = [f"{kind}add", "--system", option, str(account.id), *(details if kind == "user" else ())]
+            is_system = account.id < FIRST_LOGIN_ID
+            command = [f"{kind}add", *(["--system"] if is_system else []), option, str(account.id)]
+            if kind == "user":
+                command += ("--gid", account.primary_group, "--home-dir", account.home)
+                command += ("--shell", account.shell or "/usr/sbin/nologin", *([] if is_system else ["--create-home"]))
             yield msg(
                 "protect.account_missing",
                 "{account} is missing; run: {command}",

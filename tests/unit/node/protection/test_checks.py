@@ -76,6 +76,14 @@ def test_each_kind_of_user_mismatch_has_its_own_fix() -> None:
     assert has_message(only(check_accounts(NEEDED, {"shop": 111, "ntp": 110}, {})), "protect.id_taken", other="ntp")
 
 
+def test_login_user_is_advised_with_shell_and_home() -> None:
+    needed = Prerequisites(
+        "n1", "shop.service", users=(Account("deploy", 1001, "deploy", "/home/deploy", "/bin/bash"),)
+    )
+    command = "useradd --uid 1001 --gid deploy --home-dir /home/deploy --shell /bin/bash --create-home deploy"
+    assert command in only(check_accounts(needed, {}, {}))
+
+
 def test_missing_package_hides_what_it_would_bring() -> None:
     needed = Prerequisites("n1", "shop.service", {"shop": "2"}, ("libshop",), existing_paths=("/nonexistent",))
     assert only(check_prerequisites(needed, InstalledPackages(), has_unit=False).obstacles).endswith("apt install shop")
