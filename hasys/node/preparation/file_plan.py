@@ -28,6 +28,8 @@ class FilePlan:
     adjusted: list[Entry] = field(default_factory=list)
     """The entries whose content stays."""
     replaced: list[str] = field(default_factory=list)
+    newer: list[str] = field(default_factory=list)
+    """The replaced files that were changed later than those of the source."""
     removed: list[str] = field(default_factory=list)
     locations: dict[str, str] = field(default_factory=dict)
     """The real path of each entry here, where a directory may be a link to another disk."""
@@ -92,6 +94,9 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
             )
         elif is_written := is_binding or entry.type == DIRECTORY:
             plan.replaced.append(path)
+            plan.newer += (
+                [path] if current.modified_ns > entry.modified_ns > 0 and "packaged" not in current.fact else []
+            )
         if is_written:
             plan.written.append(entry)
             fresh.add(entry.path)

@@ -131,7 +131,11 @@ class Gap:
 
     def _check_packages(self) -> Iterator[str]:
         needs = self._blueprint.needs
-        if not self._is_same_platform and any(show_unit(unit)["LoadState"] == "not-found" for unit in needs.units):
+        if not self._is_same_platform and (
+            self.files.written
+            or self.files.removed
+            or any(show_unit(unit)["LoadState"] == "not-found" for unit in needs.units)
+        ):
             yield self._explain_platform()
         upgraded, in_use = set(self.upgrades) - self.inventory.system, set[str]()
         for directory, unit in renumbering.list_processes() if upgraded else ():
@@ -158,8 +162,6 @@ class Gap:
 
     def _warn(self) -> Iterator[str]:
         software, source = self._blueprint.software, self._blueprint.needs.source
-        if not self._is_same_platform:
-            yield self._explain_platform()
         result = {**self.inventory.packages, **{package.name: package for package in self.packages}}
         for theirs in software.packages:
             if (
@@ -174,6 +176,13 @@ class Gap:
                     node=source,
                     other=theirs.version,
                 )
+        if self.files.newer:
+            yield msg(
+                "preparation.newer_files",
+                "these files were changed later than on {source}, so check that {source} has the right ones: {names}",
+                source=source,
+                names=list_names(self.files.newer),
+            )
         if idle := package_units.list_idle_services(self._blueprint, self.new_packages):
             yield msg(
                 "preparation.idle_services",

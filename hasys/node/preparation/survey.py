@@ -70,6 +70,8 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
     kept = (*(path for unit in accepted_units for path in unit.files), *_find_kept_certificates(needs, found.facts))
     needs = replace(needs, skipped=(*needs.skipped, *kept))
     excluded = (*managed, *needs.replicated, *needs.skipped, *needs.databases, *list_own_paths(config))
+    if not inventory.system:  # With an unknown package manager, the whole operating system would look unpackaged.
+        excluded += tuple(path for path in glob.glob("/usr/*") if path != "/usr/local")
     files = FileSurvey(Files(examiner, (*excluded, "/tmp", "/var/tmp")), inventory)  # noqa: S108  # Only compared.
     mirrored = _add_paths(files, needs, names, examiner.machine)
     for path in (*differing["file"], *differing["program"], *differing["library"]):

@@ -83,7 +83,9 @@ async def test_everything_that_is_lost_is_listed_for_the_quarantine(tmp_path: Pa
     root = write(tmp_path / "app", {"a": "new", "b": "file", "c/d": "nested", "own.conf": "name = n1"})
     source = Source(root, mirrored=(str(root),))
     write(root, {"a": "old", "b/inner": "", "c": "file", "own.conf": "name = n2", "extra": ""})
+    os.utime(root / "a", (2**32, 2**32))
     plan = source.plan()
+    assert plan.newer == [f"{root}/a"]
     assert (plan.replaced, plan.removed) == ([f"{root}/{name}" for name in "abc"], [f"{root}/extra"])
     await copy_files(plan, source, print)
     assert [(root / name).read_text() for name in ("a", "b", "c/d", "own.conf")] == [
