@@ -55,8 +55,9 @@ def _orders(servers: Servers, address: str, machine: str = "n2") -> list[str]:
 def test_protect_a_service(servers: Servers, page: Reader) -> None:
     address = "192.0.2.125"
     refusal = run_inline(servers, "n1", f"hasys protect mariadb --address {address} --yes", status=1)
-    expect_phrases(page, refusal, "/etc/mysql/mariadb.conf.d/50-server.cnf:", "apt install mariadb-server")
-    page.run_through("--dry-run")
+    expect_phrases(page, refusal, "/etc/mysql/mariadb.conf.d/50-server.cnf:")
+    expect_phrases(page, page.run_through("--dry-run"), "install the packages mariadb-server")
+    servers["n2"].run("! getent passwd mysql")
     servers["n1"].run("systemctl is-active mariadb && systemctl is-enabled mariadb")
     page.run_through("hasys protect mariadb")
     assert _orders(servers, address) == ["keyboard"]

@@ -827,3 +827,10 @@ async def test_status_delta_watch_is_filtered_and_relists_when_permissions_chang
 def test_administrator_access_limited_to_groups_is_rejected() -> None:
     (fault,) = check_objects([access("kim", Role.ADMINISTRATOR, "web", name="kim")], CommandLog().machine)
     assert str(fault) == "Access/kim: spec.role: " + english("validation.administrator_scope")
+
+
+@proves("T75")
+async def test_offer_is_denied_to_a_certificate_that_only_has_the_name_of_a_node(cluster: Cluster) -> None:
+    client = await cluster.client("admin", "n2", "n1")
+    with pytest.raises(Denied):
+        await client.call("/hasys.v1.Nodes/ReadOffer", api.ReadOfferRequest(offer="one"), api.ReadOfferResponse, 5.0)

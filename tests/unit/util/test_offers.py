@@ -8,6 +8,7 @@ import pytest
 from hasys.model.errors import NotFound, Refused
 from hasys.util import offers
 from hasys.util.offers import DESCRIPTION, Offer
+from tests.proofs import proves
 from tests.support.messages import pattern
 
 
@@ -27,6 +28,7 @@ def test_reader_gets_ranges_in_any_order(offer: Offer, tmp_path: Path) -> None:
     assert offer.read("n2", ranges) == [None, b"pp", b"te"]
 
 
+@proves("T75")
 def test_other_nodes_get_nothing(offer: Offer) -> None:
     with pytest.raises(NotFound):
         offer.read("witness", [(DESCRIPTION, 0, 9)])
@@ -40,6 +42,7 @@ def test_offer_ends(offer: Offer, monkeypatch: pytest.MonkeyPatch) -> None:
     assert not offer.list_readers()
 
 
+@proves("T75")
 def test_other_files_are_refused_also_behind_a_link(offer: Offer, tmp_path: Path) -> None:
     (tmp_path / "app").rename(tmp_path / "old")
     (tmp_path / "app").symlink_to("secret")
