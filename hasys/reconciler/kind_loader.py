@@ -28,8 +28,8 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 LATE_PACKAGES = (
-    "adoption", "api.schema", "directories", "importing", "linux", "model", "monitors", "ocf", "reconciler",
-    "resources", "util",
+    "adoption", "api.schema", "comparison", "directories", "importing", "linux", "model", "monitors", "ocf",
+    "reconciler", "resources", "util",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (
@@ -38,6 +38,8 @@ _EARLY_MODULES = (
 """What the kinds need besides those sources and the standard library. An upgrade replaces these files too."""
 IMPORT_RETRIES, RETRY_SECONDS = 10, 1.0
 """An import from the standard library can fail while an upgrade is replacing the files of Python."""
+COMPARISON, COMPARISON_DELAY_SECONDS = "comparison", 2.0
+"""The comparison of nodes is loaded like a kind, once the groups have had time to start."""
 _LEFTOVER_RECORDS = {"ocf_resource": "ocf.*"}
 """For each kind that has work to do without any resource, the pattern of the runtime records that show such work."""
 _WIRED_KINDS = frozenset(module.name for module in iter_modules(kinds.__path__))
@@ -55,13 +57,15 @@ def keep_late_sources() -> None:
 
 def import_kind(field: str) -> _Wire | None:
     """Import all the code of a kind, and return the function that creates its node services, if it has any."""
-    load_implementation(field)
+    if field != COMPARISON:
+        load_implementation(field)
     return import_module(f"{kinds.__name__}.{field}").wire if field in _WIRED_KINDS else None
 
 
 def import_all_kinds() -> None:
     for kind in RESOURCES.values():
         import_kind(kind.field)
+    import_kind(COMPARISON)
 
 
 class KindLoader:
@@ -69,7 +73,7 @@ class KindLoader:
 
     def __init__(self, agent: Components, apply: Callable[[WatchBatch], None]) -> None:
         self._agent, self._apply = agent, apply
-        self._unloaded = {kind.field for kind in RESOURCES.values()}
+        self._unloaded = {COMPARISON, *(kind.field for kind in RESOURCES.values())}
         self._lock = anyio.Lock()  # Concurrent imports can deadlock.
         self._limiter = anyio.CapacityLimiter(1)  # A hung disk may occupy all of the shared threads.
         self._held_groups = agent.held_groups
@@ -85,6 +89,10 @@ class KindLoader:
                 if wire := await self._import_with_retry(field):
                     await wire(self._agent)
                 self._unloaded.remove(field)
+
+    async def load_comparison(self) -> None:
+        await anyio.sleep(COMPARISON_DELAY_SECONDS)
+        await self.load(COMPARISON)
 
     async def load_kinds_of(self, changes: Iterable[_Change]) -> None:
         for obj, _ in changes:

@@ -24,8 +24,6 @@ from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import (
     NodeStep,
 )
-from hasys.comparison.collector import Collector
-from hasys.comparison.machine import Machine
 from hasys.config import NodeCommand, NodeConfig
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
@@ -57,7 +55,6 @@ from hasys.reconciler.host.post_failover_reboot import RebootHandler
 from hasys.reconciler.host.process_restarter import ProcessRestarter
 from hasys.reconciler.kind_loader import KindLoader
 from hasys.reconciler.monitoring.disk_space import DiskSpaceWatcher
-from hasys.reconciler.monitoring.fact_reporter import FactReporter
 from hasys.reconciler.network.connection_hold_filter import HoldFilter, hold_table_name
 from hasys.reconciler.network.connection_holds import ConnectionHolds
 from hasys.reconciler.network.farm_lookup import find_farm
@@ -236,13 +233,11 @@ class Agent(Components):
         """Start all components. The local addresses are read first, because the other components rely on them."""
         await self.addresses.refresh_with_retry()
         node, cache, store = self.node, self.cache, self.store
-        collector = Collector(Machine(), (node, *self.config.me.addresses), self.config.data_dir)
         self.start(self.addresses, self._connection_holds, self.queue, self.guard, self.reporter, self.outputs)
         self.start(self._disk_cache, self.guard_reporter, self.member_sender, self.policy, self.standby_sender)
         self.start(self.monitors, self.readiness, self.networks, self._adoptions, self._supervision)
         self.start(
             self._reboot_handler,
-            FactReporter(node, cache, collector, store.exchange_facts, f"{self.cgroup.path.name}/{GROUPS_DIR}"),
             self._proofs,
             DrillScheduler(node, cache, self._proofs.run_requested, store.report, self.reporter.record_event),
             QuarantineReporter(node, self.quarantine, cache, store.report),
@@ -252,6 +247,7 @@ class Agent(Components):
         self.start(disk_space, ServiceReporter(self, self.context.local_stops))
         self.tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
         self.tasks.start_soon(self._drills.start)
+        self.tasks.start_soon(self._kinds.load_comparison)
         self.tasks.start_soon(run_until_cancelled, "runs", self._execute_operations)
 
     async def _fall_back_to_disk_cache(self) -> None:

@@ -1,0 +1,15 @@
+"""The node service that compares the nodes. The agent loads it after its start, which a failover may wait for."""
+
+from __future__ import annotations
+
+from hasys.comparison.collector import Collector
+from hasys.comparison.machine import Machine
+from hasys.reconciler.components import Components
+from hasys.reconciler.monitoring.fact_reporter import FactReporter
+from hasys.resources.application.cgroup import GROUPS_DIR
+
+
+async def wire(agent: Components) -> None:
+    collector = Collector(Machine(), (agent.node, *agent.config.me.addresses), agent.config.data_dir)
+    groups_cgroup = f"{agent.cgroup.path.name}/{GROUPS_DIR}"
+    agent.start(FactReporter(agent.node, agent.cache, collector, agent.store.exchange_facts, groups_cgroup))
