@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.group_placement import named_groups
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
+from hasys.api.schema.kinds.scheduled_jobs import list_sources
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.conversion.placement_input import group_of
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
+from hasys.model.scheduled_jobs import is_timer
 from hasys.model.service_protection import BOOT_UNITS_LABEL, Handback
 from hasys.placement.replicated_data import data_of, records_of
 from hasys.v1 import objects_pb2 as pb
@@ -217,6 +219,9 @@ def read_boot_units(objects: Sequence[pb.Object]) -> dict[str, tuple[str, ...]]:
 def _disk_commands(handback: Handback, resources: Sequence[pb.Object]) -> Iterator[str]:
     """Yield the commands that return the services of a group whose data is on a DRBD volume or a shared disk."""
     group = handback.group
+    if jobs := [name for obj in resources for name in list_sources(obj.scheduled_jobs)]:
+        options = (f"--unit={name}" if is_timer(name) else f"--path={name}" for name in jobs)
+        yield shlex.join(["hasys", "unprotect", group, *options, "--yes"])
     volumes = [obj.replicated_volume for obj in resources if obj.HasField("replicated_volume")]
     for volume in volumes:  # The DRBD configuration names the disk only until the volume is removed.
         yield f"disk_{volume.metadata.name.replace('-', '_')}=$(drbdadm sh-ll-dev {volume.spec.drbd_resource})"
