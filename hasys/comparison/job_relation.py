@@ -8,6 +8,7 @@ import re
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
+from fnmatch import fnmatchcase
 
 from hasys.comparison.job_inventory import LocalJob
 from hasys.comparison.job_usage import JobUsage, find_usage
@@ -43,6 +44,9 @@ _URL = re.compile(r"\b(?:curl|wget|lynx)\b.*?\bhttp(s?)://(?:[^\s/@]+@)?([\w.-]+
 _DISPATCHER = re.compile(r"run-parts\b.*/etc/cron\.(hourly|daily|weekly|monthly|yearly)\b|\brun-crons\b")
 _HASYS_COMMAND = re.compile(r"(?<![\w.-])hasys[ \t]+[a-z-]")
 _CONTAINERS_DIR = "/var/lib/docker/containers"
+_SYSTEM_DIRECTORY = re.compile(
+    r"/(|etc(/default)?|home|opt|root|mnt|usr(/local|/share|/lib)?|var(/lib|/log|/spool|/cache)?)(/\*.*)?"
+)
 _SHARED_USERS = ("root", "nobody", "daemon")
 
 
@@ -98,7 +102,8 @@ def _relate_rotation(machine: Machine, job: LocalJob, scope: JobScope, *, is_pac
             or any(machine.locate(path).is_file for path in machine.expand(pattern))
         ):
             for directory in scope.directories:
-                if is_below(machine.locate(pattern).path, directory):
+                path = machine.locate(pattern).path
+                if is_below(path, directory) or (not is_packaged and _overlaps(path, directory)):
                     return _uses(directory)
     return ""
 
@@ -141,7 +146,15 @@ def _find_path(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:
         is_telling = not is_packaged or (directory.count("/") > 1 and not is_below(directory, "/etc"))
         if any(is_below(path, directory) for path in (*implied, *(usage.paths if is_telling else ()))):
             return directory
+        if not is_packaged and any(_overlaps(path, directory) for path in usage.paths):
+            return directory
     return ""
+
+
+def _overlaps(pattern: str, directory: str) -> bool:
+    """Return whether a path with wildcards lies in a directory, or contains it as /var/www contains a site."""
+    parts = zip(directory.split("/"), pattern.split("/"), strict=False)
+    return not _SYSTEM_DIRECTORY.fullmatch(pattern) and all(fnmatchcase(name, part) for name, part in parts)
 
 
 def _find_client(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:

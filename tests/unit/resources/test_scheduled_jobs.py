@@ -24,6 +24,7 @@ from hasys.resources.scheduled_jobs.job_files import JobFiles
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.jobs import build_resource
+from hasys.workflows.protection.unprotect import describe_group
 from tests.support.messages import pattern
 
 GATE = "/etc/hasys-jobs/shop/gate || exit 0; "
@@ -366,3 +367,23 @@ def test_job_that_enters_a_container_belongs_to_its_project(n1: Server) -> None:
         n1.write(f"/etc/cron.d/{name}", f"@daily root docker exec {name} dump\n")
     plan = find_jobs(JobScope((unit_of("my-shop"),)), root=str(n1.root))
     assert plan.names == ("/etc/cron.d/my-shop_db_1", "/etc/cron.d/named")
+
+
+def test_parent_and_wildcard_of_a_replicated_directory_count(n1: Server) -> None:
+    for name, path in {
+        "parent": "/var/www",
+        "all": "/var/www/*/logs",
+        "other": "/var/www/b",
+        "system": "/var/*",
+    }.items():
+        n1.write(f"/etc/cron.d/{name}", f"@daily root tar c {path}\n")
+    n1.write("/etc/logrotate.d/sites", "/var/www/*/logs/*.log {\n}\n")
+    plan = find_jobs(JobScope(directories=("/var/www/a",)), root=str(n1.root))
+    assert plan.names == ("/etc/cron.d/all", "/etc/cron.d/parent", "/etc/logrotate.d/sites")
+
+
+def test_advice_for_a_disk_gives_the_jobs_back_before_the_group_is_deleted() -> None:
+    group = pb.Group(metadata={"name": "shop"}, spec={"nodes": [{"name": "n1"}]})
+    jobs = build_resource("shop", [], JobPlan((Job("x.timer"), Job("/etc/crontab:123abc"))))
+    with pytest.raises(Refused, match=r"unprotect shop --unit=x\.timer --path=/etc/crontab --yes\n  hasys delete"):
+        describe_group(group, [pb.Object(shared_disk={"metadata": {"name": "disk"}}), jobs])
