@@ -37,6 +37,7 @@ from hasys.workflows.membership.members import (
 )
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection
+from hasys.workflows.protection.proof import forget_proofs
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -310,6 +311,7 @@ async def _prepare_node(
                 )
             ) from None
     for plan in plans:
+        await forget_proofs(client, plan.group, node)
         if plan.steps:
             on_progress(
                 msg(

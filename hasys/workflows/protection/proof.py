@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.proofs import ProofOutcome, has_current_replicas
+from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.proofs import ProofOutcome, has_current_replicas, proof_monitors
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
@@ -23,6 +24,12 @@ if TYPE_CHECKING:
 POLL_SECONDS = 0.5
 MAX_DRILL_SECONDS = 3600.0
 _REASON = "proof of protection"
+
+
+async def list_group_objects(cluster: Client, group: str) -> list[pb.Object]:
+    """Return the resources and monitors of a group."""
+    kinds = {resource.kind for resource in (await cluster.status(group)).groups[0].resources}
+    return [obj for kind in (*sorted(kinds), "Monitor") for obj in (await cluster.list(kind, group)).objects]
 
 
 async def wait_for_answer(cluster: Client, monitor: pb.Monitor, timeout: float) -> str:
@@ -78,6 +85,20 @@ async def prove_by_switchover(
             on_progress(msg("proof.moving_back", "returning {group} to {node}", group=group, node=origin))
             await finish_despite_cancellation(_move_back(cluster, group, origin, timeout))
     return result
+
+
+async def forget_proofs(cluster: Client, group: str, node: str) -> None:
+    """Discard the group's results if they mention a node that has been replaced by a machine of the same name."""
+    for monitor in proof_monitors((await cluster.list("Monitor", group)).objects):
+        if node in (monitor.status.proof.first_node, *monitor.status.proof.results):
+            metadata = pb.Metadata(name=monitor.metadata.name, group=group, labels=monitor.metadata.labels)
+            await finish_despite_cancellation(_recreate(cluster, pb.Monitor(metadata=metadata, spec=monitor.spec)))
+
+
+async def _recreate(cluster: Client, monitor: pb.Monitor) -> None:
+    obj = pb.Object(monitor=monitor)
+    await cluster.delete(ref_of(obj))
+    await cluster.apply([obj])
 
 
 async def _move_back(cluster: Client, group: str, origin: str, timeout: float) -> None:

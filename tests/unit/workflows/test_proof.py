@@ -1,0 +1,50 @@
+"""Tests for a proof by switchover that does not pass, and for the results of a replaced node."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.protection import proof
+
+MONITOR = pb.Monitor(
+    metadata={"name": "shop-proof", "group": "shop"},
+    spec={"proof": {}},
+    status={"proof": {"first_node": "n1", "results": {"n2": {"outcome": "Passed"}}}},
+)
+
+
+@pytest.mark.usefixtures("instant_waits")
+def test_interrupted_switchover_moves_back_as_soon_as_it_can(monkeypatch: pytest.MonkeyPatch) -> None:
+    group, moves = pb.Group(status={"assignment": {"node": "n1"}}), []
+
+    async def switch_over(cluster, spec, timeout) -> None:
+        moves.append(spec.node)
+        if len(moves) == 2:
+            raise Refused("n1 is not in sync yet")
+        group.status.assignment.node = spec.node
+
+    async def interrupt(*_) -> None:
+        asyncio.current_task().cancel()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(proof, "run_operation_or_raise", switch_over)
+    monkeypatch.setattr(proof, "wait_for_answer", interrupt)
+    cluster = SimpleNamespace(get=AsyncMock(return_value=SimpleNamespace(group=group, monitor=MONITOR)))
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(proof.prove_by_switchover(cluster, MONITOR, "n2", 60, print))
+    assert moves == ["n2", "n1", "n1"]
+
+
+@pytest.mark.parametrize(("node", "count"), [("n1", 1), ("n2", 1), ("n3", 0)])
+def test_results_do_not_outlive_their_machine(node: str, count: int) -> None:
+    cluster = AsyncMock(**{"list.return_value.objects": [pb.Object(monitor=MONITOR)]})
+    asyncio.run(proof.forget_proofs(cluster, "shop", node))
+    fresh = pb.Object(monitor={"metadata": MONITOR.metadata, "spec": MONITOR.spec})
+    assert cluster.delete.await_count == count
+    assert [call.args for call in cluster.apply.await_args_list] == [([fresh],)] * count
