@@ -83,7 +83,7 @@ class CheckFactory:
                 create_resolver(http.url_host(s.url)),
                 SerialThreadRunner(self._limiter),
                 timeout,
-                keeps_session=spec.HasField("proof"),
+                is_proof=spec.HasField("proof"),
             ),
             "ip": lambda s: network_interface_check.AddressAssignedCheck(s, agent),
             "script": lambda s: script.ScriptCheck(s, runner, environment, is_strict=spec.tracking),

@@ -42,10 +42,10 @@ class HttpCheck(Check):
         thread: SerialThreadRunner,
         timeout: float,
         *,
-        keeps_session: bool = False,
+        is_proof: bool = False,
     ) -> None:
-        """With ``keeps_session``, return the server's cookies, so that it need not store a session for each check."""
-        self._keeps_session = keeps_session
+        """With ``is_proof``, return the server's cookies, so that it need not store a session for each check."""
+        self._is_proof = is_proof
         self._cookies: dict[str, str] = {}
         self._spec = spec
         self._resolver = resolver
@@ -90,7 +90,9 @@ class HttpCheck(Check):
             error = msg("check.http_status", "{url} returned status {status}", url=self._spec.url, status=status)
         elif self._spec.contains and self._spec.contains.encode() not in body:
             error = msg("check.http_content", "{url} does not contain the expected text", url=self._spec.url)
-        elif self._keeps_session:
+        elif self._is_proof and is_php_source(body):  # The source may contain the expected text too.
+            error = msg("check.php_source", "{url} returned its PHP source instead of running it", url=self._spec.url)
+        elif self._is_proof:
             pairs = (value.partition(";")[0].strip() for value in headers.get_all("Set-Cookie", []))
             cookies |= {pair.partition("=")[0]: pair for pair in pairs}
             self._cookies = dict(list(cookies.items())[-MAX_COOKIES:])
@@ -130,6 +132,10 @@ class AbortableConnection:
         if self._socket is not None:
             with contextlib.suppress(OSError):
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # bypasses the TLS layer, if any
+
+
+def is_php_source(body: bytes) -> bool:
+    return body.lstrip().startswith(b"<?php")
 
 
 def url_host(url: str) -> str:

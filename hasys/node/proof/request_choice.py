@@ -13,7 +13,7 @@ from urllib.parse import quote, urljoin, urlsplit
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.monitors.http import AbortableConnection, Response, send_request, url_host
+from hasys.monitors.http import AbortableConnection, Response, is_php_source, send_request, url_host
 from hasys.node.proof.activity import ActivityMeter
 from hasys.node.proof.web_sites import WebSites, is_page
 
@@ -143,7 +143,7 @@ class RequestChooser:
     ) -> ProofRequest | None:
         responses = [first]
         reaches = self._meter.find_reached(lambda: responses.append(self._send(url)), minimum)
-        if any(response.status != first.status for response in responses):
+        if is_php_source(first.body) or any(response.status != first.status for response in responses):
             return None
         # An application may report an error with status 200. The text of a file is merely data that users edit.
         has_marker = is_explicit or len(reaches) > 1 or (b"<title" in first.body and not _is_static(first))

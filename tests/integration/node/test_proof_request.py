@@ -44,6 +44,8 @@ class Site(BaseHTTPRequestHandler):
         elif (self.headers["Host"], self.path) == (f"wiki.example:{port}", "/wiki/Main?lang=ko"):
             self.server.work["database"][1] += 1
             status, body = 200, f"<title>({len(self.server.paths)}) Office wiki</title>"
+        elif self.path == "/index.php":
+            status, body = 200, "<?php echo 'Shop';"
         elif self.path == "/login":
             status, headers = 200, {"Set-Cookie": f"session={len(self.server.paths)}; Path=/"}
             self.server.cookies.append(self.headers["Cookie"])
@@ -91,6 +93,15 @@ async def test_proof_keeps_its_session(server, proof: dict | None, cookies: list
     check = CheckFactory().create(with_defaults(spec), CheckContext("shop", "proof", None, None))
     assert [(await check.run()).ok for _ in cookies] == [True, True]
     assert server.cookies == cookies
+
+
+@pytest.mark.anyio
+async def test_page_that_php_has_not_run_proves_nothing(server) -> None:
+    spec = mpb.MonitorSpec(
+        http={"url": f"http://127.0.0.1:{server.server_port}/index.php", "contains": "Shop"}, proof={}
+    )
+    check = CheckFactory().create(with_defaults(spec), CheckContext("shop", "proof", None, None))
+    assert (await check.run()).error.code == "check.php_source"
 
 
 def test_korean_url_is_encoded() -> None:
