@@ -170,7 +170,7 @@ PUBLIC_MESSAGES: Mapping[str, str] = {
     "api_client.certificate_expiry": "date days",
     "maintenance.requested_by": "actor",
     "placement.operation_by": "command actor",
-    "node_status.certificate_expiring": "date",
+    "node_status.renew_certificate": "date node",
     "disk_space.low": "size path",
     "disk_space.few_inodes": "count path",
     "node_status.path_fault": "addresses",

@@ -247,7 +247,9 @@ class StatusBuilder:
             )
             message, result.message_code = message + partial_packet_loss_advice(unreachable), Code.PATH_FAULT
         message = message or (self._engine.status().message if name == self._name else "")
-        if not message and (warning := _certificate_warning(node.status, protobuf_time_conversion.now().ToSeconds())):
+        if not message and (
+            warning := _certificate_warning(name, node.status, protobuf_time_conversion.now().ToSeconds())
+        ):
             message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
         metrics = self.metrics.get(name)
         if metrics is not None and not condition.is_lost:
@@ -463,18 +465,19 @@ def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation
     return by_group
 
 
-def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
+def _certificate_warning(node: str, status: pb.NodeStatus, now: float) -> str:
     """Return a warning if the member's certificate expires soon, or "" otherwise."""
     expires_at = status.certificate_ends.ToSeconds()
     if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
         return ""
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
     return msg(
-        "node_status.certificate_expiring",
-        "{en_phrase} expires on {date} and was not renewed automatically; run 'hasys cert renew --member NODE' on a "
+        "node_status.renew_certificate",
+        "{en_phrase} expires on {date} and was not renewed automatically; run 'hasys cert renew --member {node}' on a "
         "server that has the CA key",
         en_phrase=compat.CERTIFICATE,
         date=day,
+        node=node,
     )
 
 
