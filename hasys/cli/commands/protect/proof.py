@@ -92,14 +92,36 @@ def plan_proof(
             msg("proof.url_is_public", "every viewer of the group can read --url, so it must contain no secret")
         )
     obstacle = _find_drill_obstacle(objects, running, request)
-    if obstacle and options.method == DRILL:
-        raise Refused(
-            msg("proof.drill_refused", "a drill is impossible ({reason}); use --proof switchover", reason=obstacle)
-        )
     monitor = build_monitor(group, objects, request, automatic=options.method in ("", DRILL) and not obstacle)
     if monitor is None:
         return None
-    plan = ProofPlan(monitor, options, describe_coverage(request, list(running)), obstacle)
+    return _announce(ProofPlan(monitor, options, describe_coverage(request, list(running)), obstacle), report)
+
+
+def plan_repetition(
+    stored: pb.Monitor, objects: Sequence[pb.Object], options: ProofOptions, report: ProposalReport
+) -> ProofPlan:
+    """Print the plan for a proof with the group's existing monitor, which the user may have edited."""
+    monitor = pb.Monitor(metadata=stored.metadata, spec=stored.spec)
+    monitor.metadata.ClearField("resource_version")
+    if options.method in (DRILL, NONE):
+        monitor.spec.proof.automatic = options.method == DRILL
+    check, units = stored.spec.http, [obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")]
+    status, reaches = min(check.statuses, default=200), tuple(stored.spec.proof.reaches)
+    request = ProofRequest(check.url, status, check.contains, reaches, is_static=False) if check.url else None
+    obstacle = _find_drill_obstacle(objects, {}, None)
+    return _announce(ProofPlan(monitor, options, describe_coverage(request, units), obstacle), report)
+
+
+def _announce(plan: ProofPlan, report: ProposalReport) -> ProofPlan:
+    if plan.drill_obstacle and plan.options.method == DRILL:
+        raise Refused(
+            msg(
+                "proof.drill_refused",
+                "a drill is impossible ({reason}); use --proof switchover",
+                reason=plan.drill_obstacle,
+            )
+        )
     report.proof = _describe_plan(plan)
     print_message(report.proof)
     return plan
@@ -195,8 +217,8 @@ def _prove(plan: ProofPlan, timeout: float) -> str:
     if cause := run_with_client(lambda cluster: workflow.wait_for_answer(cluster, monitor, timeout)):
         return msg(
             "proof.answer_changed",
-            "the check of the proof fails on the Active since the protection ({cause}); test the "
-            "application at its new address, or undo the protection with 'hasys unprotect {group}'",
+            "the check of the proof fails on the Active ({cause}); test the application at its virtual IP, and if only "
+            "the page has changed, run 'hasys protect --group {group} --url URL'",
             cause=cause, group=group,
         )  # fmt: skip
     sync_timeout = timeout if method else REDUNDANCY_TIMEOUT_SECONDS
