@@ -1,4 +1,4 @@
-"""Warn before a planned move to a node that differs from the Active in a way that would break the service."""
+"""Warn before a planned move to a node that has a breaking difference or a failed proof."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import click
 
+from hasys.api.schema.proofs import ProofOutcome
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.output_translation import echo
@@ -42,12 +43,29 @@ def confirm_planned_move(spec: pb.OperationSpec, ask: Callable[[str], None] | No
 
 
 async def _fetch_warnings(cluster: ClusterClient, spec: pb.OperationSpec) -> list[str]:
-    groups = (await cluster.status()).groups
-    if not any(group.differences for group in groups if spec.group in ("", group.name)):
+    groups = [group for group in (await cluster.status()).groups if spec.group in ("", group.name)]
+    failures = {
+        (group.name, result.node): get_prose(result, "trouble")
+        for group in groups
+        for result in group.proof.results
+        if result.outcome == ProofOutcome.FAILED
+    }
+    if not (failures or any(group.differences for group in groups)):
         return []  # A forecast can take a new leader several seconds.
     forecast = await cluster.what_if(api.WhatIfRequest(operation=spec))
-    return [
+    warnings = [
         format_warning(group.name, group.target, get_prose(group, "differences"))
         for group in forecast.groups
         if group.differences
+    ]
+    return warnings + [
+        msg(
+            "cli_move.failed_proof",
+            "warning: {group} may not work on {node}, where its last proof failed: {cause}",
+            group=group.name,
+            node=group.target,
+            cause=cause,
+        )
+        for group in forecast.groups
+        if group.target != group.node and (cause := failures.get((group.name, group.target)))
     ]

@@ -88,3 +88,10 @@ def test_move_on_a_terminal_asks_first(
     monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
     result = hasys(*command, *options, text=answer)
     assert (WARNING in result.stderr, len(differing.operations)) == (True, moves)
+
+
+@pytest.mark.parametrize("command", MOVES)
+def test_move_warns_of_a_failed_proof(hasys: Run, differing: FakeCluster, command: tuple[str, str]) -> None:
+    differing.view.groups[0].differences.clear()
+    differing.view.groups[0].proof.results.add(node="n2", outcome="Failed", trouble="status 502")
+    assert english("cli_move.failed_proof", group="web", node="n2", cause="status 502") in hasys(*command).stderr
