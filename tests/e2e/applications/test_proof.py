@@ -10,7 +10,7 @@ import pytest
 from hasys.lab.shell import until
 from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import VIP, Office, open_office
-from tests.e2e.applications.shop import SHOP
+from tests.e2e.applications.shop import SHOP, STATIC_SITE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -127,6 +127,12 @@ def test_failed_drill_keeps_the_exit_status_and_a_later_drill_clears_it(images) 
         office.sh("n1", f"{REPAIR}; hasys protect --group shop --proof drill --yes && hasys status")
         assert (read_group(office)["redundant"], proof_on_n2(office)) == (True, ("Drill", "Passed"))
         office.sh("n1", f"hasys protect --group shop --url http://{VIP}/index.php --proof none --yes")
-        enable = "sed 's|^  proof:$|&\\n    automatic: true|'"
-        office.sh("n1", f"hasys get monitor/shop-proof -o yaml | {enable} | tee /dev/stderr | hasys apply -f -")
-        until(lambda: read_group(office)["proofs"][0]["url"].endswith("index.php"), 180, "the automatic drill", every=3)
+        assert "index.php" in office["n1"].run("hasys get monitor/shop-proof -o yaml").output
+
+
+def test_standby_drills_by_itself(images) -> None:
+    with open_office(images, STATIC_SITE, second=STATIC_SITE) as office:
+        office.sh("n1", f"hasys protect nginx --address {VIP} --url http://{VIP}/ --proof none --yes")
+        assert read_group(office)["proofs"] == []
+        office.sh("n1", "hasys get monitor/nginx-proof -o yaml | sed '/automatic/s/false/true/' | hasys apply -f -")
+        assert until(lambda: proof_on_n2(office), 120, "the automatic drill", every=3) == ("Drill", "Passed")
