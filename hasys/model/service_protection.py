@@ -69,8 +69,6 @@ class Prerequisites:
     excluded: tuple[str, ...] = ()
     other_units: tuple[str, ...] = field(default=(), metadata=_LATER)
     """The further units of an application."""
-    images: tuple[str, ...] = field(default=(), metadata=_LATER)
-    """The Docker images of its containers."""
 
     @property
     def units(self) -> tuple[str, ...]:

@@ -109,7 +109,7 @@ def files_of(container: Container) -> tuple[str, ...]:
 
 def locate(directory: str, name: str) -> str:
     """Return the path of a file in a label. Compose 1 records it as typed, relative to an unknown directory."""
-    paths = [os.path.normpath(os.path.join(base, name)) for base in (directory, *Path(directory).parents)]
+    paths = [os.path.normpath(os.path.join(base, name)) for base in (Path(directory), *Path(directory).parents)]
     return next(filter(os.path.isfile, (*paths, os.path.join(directory, os.path.basename(name)))), paths[0])
 
 

@@ -13,6 +13,7 @@ from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import inspection
 from hasys.node.protection.discovery import discover
+from hasys.node.protection.generated import offers
 from hasys.node.protection.job_search import find_jobs, scope_of
 from hasys.node.protection.module_choice import find_postgresql_directory
 from hasys.node.protection.service_survey import survey_services
@@ -38,7 +39,8 @@ def inspect(
     paths = [path for path in paths if not any(is_within(path, root) for root in own)]
     if not names:
         return inspection.inspect_paths(paths, node, skipped)
-    named = list({status["Id"]: status for status in (_resolve(name, group, claims) for name in names)}.values())
+    statuses = (status for name in names for status in offers.resolve(name) or [_resolve(name, group, claims)])
+    named = list({status["Id"]: status for status in statuses}.values())
     left_out = {*skipped, *spec.local_units} - {status["Id"] for status in named}
     application = discover(named, left_out, claims.units)
     local = [p for p in (*skipped, *spec.local_paths) if p.startswith("/") and p not in paths]

@@ -19,6 +19,7 @@ from hasys.node.protection import processes
 from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import select_for_application
 from hasys.node.protection.boot_units import find_wrappers
+from hasys.node.protection.generated import offers
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.path_selection import read_settings, walk_top
 from hasys.node.protection.programs import show_unit
@@ -47,7 +48,10 @@ class Survey:
 def survey_services(named: Sequence[UnitStatus] = ()) -> Survey:
     """Examine the ``named`` units, and every service that runs or waits behind a socket unit."""
     packages = open_package_database()
-    statuses = {status["Id"]: status for status in (*_list_services(), *named)}
+    offered = offers.list_offers().values()
+    replaced = {status["Id"] for offer in offered for status in offer.replaced}
+    found = (*_list_services(), *(offer.status for offer in offered if offer.is_service), *named)
+    statuses = {status["Id"]: status for status in found if status["Id"] not in replaced}
     running = {unit: examine_service(status, packages) for unit, status in sorted(statuses.items())}
     paths, clients = local_sockets.read_unix_listeners(), local_sockets.read_unix_clients()
     peers: dict[int, tuple[str, Endpoint]] = {inode: ("", os.path.realpath(path)) for inode, path in clients.items()}
@@ -113,7 +117,7 @@ def _read_own_settings(service: RunningService) -> Iterator[tuple[str, str]]:
         if not re.match(r"/etc/php.*\.ini:", location) or line.startswith("session."):
             yield location, line
     for text in (*service.status["Environment"].split(), *dict.fromkeys(service.facts.arguments)):
-        yield service.status["FragmentPath"], text
+        yield service.status["FragmentPath"] or service.status["Id"], text
 
 
 def _read_sources(directory: str) -> list[tuple[str, str]]:

@@ -56,7 +56,6 @@ def derive_needs(
         group,
         needed.source,
         units=needed.units,
-        images=needed.images,
         databases=tuple(obj.postgresql.spec.cluster for obj in objects if obj.HasField("postgresql")),
         replicated=list_replicated_paths(objects),
         paths=(*needed.identical_files, *needed.existing_paths, *jobs.programs),

@@ -24,6 +24,7 @@ from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import translate
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.compose import LAYER_PATH
 from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import is_job_name
 from hasys.model.service_protection import ServiceProfile
@@ -70,7 +71,7 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
     """Resolve the paths among the arguments of ``--skip``. Any other word names a unit."""
 
     def resolve(word: str) -> str:
-        if "/" not in word and not os.path.exists(word):
+        if LAYER_PATH.match(word) or ("/" not in word and not os.path.exists(word)):
             return word
         if "/" not in word and show_unit(f"{word.removesuffix('.service')}.service").is_active:
             raise click.UsageError(

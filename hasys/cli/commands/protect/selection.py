@@ -17,6 +17,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import discovery, inspection
+from hasys.node.protection.generated import offers
 from hasys.node.protection.module_choice import (
     find_postgresql_directory,
 )
@@ -49,7 +50,7 @@ def choose_application(skipped: Sequence[str], *, may_ask: bool) -> discovery.Ap
 def find_skipped_units(skipped: Sequence[str]) -> set[str]:
     """Return the services among the arguments of ``--skip``. A wrapper or socket unit stands for its services."""
     names = (name for name in skipped if "/" not in name and not name.endswith(".timer"))
-    statuses = [inspection.resolve_unit(name) for name in names]
+    statuses = [status for name in names for status in offers.resolve(name) or [inspection.resolve_unit(name)]]
     parts = (name for status in statuses if status["SubState"] == "exited" for name in status.get_list("ConsistsOf"))
     return {*(status["Id"] for status in statuses), *parts}
 
@@ -65,7 +66,7 @@ def find_units(
     is_alone: bool = False,
 ) -> Sequence[inspection.FoundUnit]:
     """Return the named units and the rest of their application, in start order. Raises :class:`Refused`."""
-    named = {status["Id"]: status for status in (_resolve(name, group) for name in names)}
+    named = {status["Id"]: status for name in names for status in offers.resolve(name) or [_resolve(name, group)]}
     is_supported, left_out = claims.level >= cluster_level.APPLICATIONS, find_skipped_units(skipped)
     if len(named) > 1 and not is_supported:
         feature = msg("feature.several_units", "protecting several units together")

@@ -8,11 +8,14 @@ from dataclasses import dataclass, replace
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.commands.protect import new_units
 from hasys.cli.output.printing import print_message
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.errors import NotFound
+from hasys.model.errors import NotFound, Refused
 from hasys.model.preparation import Needs, StandbyPlan
 from hasys.model.service_protection import Findings, Prerequisites
+from hasys.node.protection.generated.unit_files import GeneratedUnit
 from hasys.workflows.protection import preparation
 from hasys.workflows.protection.protect import check_other_nodes
 from hasys.workflows.protection.repair import add_differences
@@ -25,21 +28,29 @@ class Standbys:
     needs: Needs
     plans: Sequence[StandbyPlan]
     findings: Findings
+    generated: Sequence[GeneratedUnit] = ()
+    """The units that are first written on this node, from where the others get them."""
 
     @property
     def has_work(self) -> bool:
         return any(plan.has_work for plan in self.plans)
 
     def prepare(self) -> None:
-        if self.has_work:
-            run_with_client(
-                lambda cluster: preparation.prepare_standbys(cluster, self.needs, self.plans, print_message)
-            )
+        plans = [replace(plan, has_work=True) for plan in self.plans] if self.generated else self.plans
+        if self.has_work or self.generated:
+            with new_units.installing(self.generated):
+                run_with_client(lambda cluster: preparation.prepare_standbys(cluster, self.needs, plans, print_message))
 
 
 def plan_standbys(needs: Needs, needed: Prerequisites, nodes: Sequence[str], report: ProposalReport) -> Standbys:
     """Print the plans. In a cluster with older members, whatever is ``needed`` and missing is an obstacle instead."""
+    generated = new_units.derive(needs)
+    new_units.print_plan(generated, report)
+    needs = new_units.complete(needs, generated)
     if not run_with_client(preparation.can_prepare):
+        if generated:
+            feature = msg("feature.generated_unit", "protecting a Compose project or a program without a unit")
+            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
         return Standbys(needs, (), run_with_client(lambda cluster: check_other_nodes(cluster, nodes, needed)))
     with suppress(NotFound):  # The group is new.
         needs = add_differences(needs, run_with_client(lambda cluster: cluster.differences(needs.group)).differences)
@@ -49,8 +60,11 @@ def plan_standbys(needs: Needs, needed: Prerequisites, nodes: Sequence[str], rep
     for plan in plans:
         for line in preparation.describe_plan(plan, needs.source):
             print_message(line)
-    obstacles = tuple(line for plan in plans for line in plan.findings.obstacles)
-    return Standbys(needs, plans, Findings(obstacles, tuple(line for plan in plans for line in plan.findings.warnings)))
+    found = [*(item.findings for item in generated), *(plan.findings for plan in plans)]
+    obstacles = tuple(line for findings in found for line in findings.obstacles)
+    return Standbys(
+        needs, plans, Findings(obstacles, tuple(line for findings in found for line in findings.warnings)), generated
+    )
 
 
 def _relax(plan: StandbyPlan, needed: Prerequisites) -> StandbyPlan:

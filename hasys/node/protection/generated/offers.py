@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 
-from hasys.linux import procfs
+from hasys.linux import local_sockets, procfs
 from hasys.model.coded_messages import concat, msg
 from hasys.model.compose import slice_of, unit_of
 from hasys.model.errors import Refused
@@ -48,6 +48,17 @@ class Offer:
     containers: Sequence[Container] = ()
     replaced: Sequence[UnitStatus] = ()
     """The user's units that run Compose for the project."""
+
+    @property
+    def is_service(self) -> bool:
+        """Whether it may join an application unasked. A one-time import under nohup must not."""
+        if self.program is None or self.listeners or self.starts:
+            return True
+        return (
+            not local_sockets.read_unix_listeners()
+            .keys()
+            .isdisjoint(local_sockets.read_socket_inodes(self.program.pid))
+        )
 
     @property
     def runs_in(self) -> tuple[str, ...]:
@@ -95,8 +106,12 @@ def offer_of(status: UnitStatus) -> Offer | None:
     return list_offers()[status["Id"]] if status["Offered"] else None
 
 
-def resolve(name: str) -> list[Offer]:
+def resolve(name: str) -> list[UnitStatus]:
     """Return the offers that an argument of ``hasys protect`` stands for. A running unit of that name comes first."""
+    return [offer.status for offer in _find_named(name)]
+
+
+def _find_named(name: str) -> list[Offer]:
     unit = name if name.endswith(".service") else f"{name}.service"
     offers = list_offers().values()
     if unit == RC_LOCAL_UNIT:

@@ -10,6 +10,7 @@ from itertools import count
 from hasys.api.schema.kinds import Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.local_paths import add_local_paths, add_local_units, remove_local_units
 from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.compose import LAYER_PATH
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, is_pattern, parse_exclusions
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
@@ -47,6 +48,8 @@ class GroupEditor:
 
     def ignore(self, name: str) -> None:
         """Stop reporting a path or a unit. Raises :class:`Refused` if it is part of the group."""
+        if LAYER_PATH.match(name):  # The project records it.
+            return
         is_path = name.startswith("/")
         if name in layouts.units(self.layout) or (is_path and self.covers(name) and not self._is_excluded(name)):
             raise part_skipped_error(self._group, "--path" if is_path else "--unit", name)

@@ -1,0 +1,130 @@
+"""A Compose project behind the host's nginx, under Debian's Docker. The image is built from the machine's busybox.
+
+``HASYS_COMPOSE_PLUGIN`` names the program of Compose 2, which Debian 12 does not have.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+
+import pytest
+
+from tests.e2e.applications.images import Software
+from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.manual.images import Images
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+DOCKER = Software(["docker.io docker-compose busybox-static nginx-light"])
+PROJECT = r"""set -e
+mkdir -p image/bin image/db /opt/my-wiki/www/cgi-bin /data/uploads /data/bound
+cp /bin/busybox image/bin; for name in $(busybox --list | grep -vx busybox); do ln -s busybox image/bin/$name; done
+touch image/db/list; chown -R 4321:4321 image/db; chmod 700 image/db
+tar -C image -c . | docker import -c 'VOLUME /anonymous' - wiki
+cd /opt/my-wiki
+printf 'GREETING=hello' >.env; chmod 600 .env
+cat >www/cgi-bin/count <<'END'
+#!/bin/sh
+printf 'Content-Type: text/plain\r\n\r\n%s' "$GREETING"
+for directory in /www /uploads /db /anonymous /bound; do
+  [ "$QUERY_STRING" = add ] && echo x | dd of=$directory/list oflag=append conv=notrunc,fsync 2>/dev/null
+  printf ' %s' $(wc -l <$directory/list)
+done
+stat -c ' %u:%a' /db
+END
+chmod +x www/cgi-bin/count
+cat >docker-compose.yml <<'END'
+version: "3"
+services:
+  web:
+    image: wiki
+    restart: always
+    command: httpd -f -h /www
+    stop_signal: SIGKILL
+    env_file: .env
+    ports: ["127.0.0.1:8000:80", "8080:80"]
+    volumes: ["./www:/www", "/data/uploads:/uploads", "db:/db", "bound:/bound", "/etc/localtime:/etc/localtime:ro"]
+    depends_on: [worker]
+  worker: {image: wiki, restart: unless-stopped, command: sleep 9999, stop_signal: SIGKILL}
+volumes:
+  db: {}
+  bound: {driver_opts: {type: none, o: bind, device: /data/bound}}
+END
+echo 'server { listen 80; location / { proxy_pass http://127.0.0.1:8000; } }' >/etc/nginx/sites-available/default
+systemctl reload nginx
+"""
+WEB = "$(docker ps -aq -f label=com.docker.compose.service=web)"
+POLICY = f"docker inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' {WEB}"
+NO_CONTAINER = 'test -z "$(docker ps -q)"'
+
+
+def add_record(office: Office, count: int, address: str = VIP) -> None:
+    """Check that every kind of mount has ``count`` records, directly and through nginx, and add one."""
+    for port in (8080, 80):
+        office.wait_page(f"http://{address}:{port}/cgi-bin/count", f"hello{f' {count}' * 5} 4321:700")
+    assert f" {count + 1} " in office.get(f"http://{address}/cgi-bin/count?add")
+
+
+def start_project(office: Office, compose: str) -> None:
+    office["n1"].run(f"{PROJECT}{compose} up -d")
+    office.wait_page("http://192.0.2.11/cgi-bin/count", "hello")
+    office.get("http://192.0.2.11/cgi-bin/count?add")
+
+
+def test_project_survives_a_power_loss_and_is_given_back(images: Images) -> None:
+    with open_office(images, DOCKER) as office:
+        start_project(office, "docker-compose")
+        assert "compose-my-wiki" in office.sh("n1", "hasys protect --list").output
+        office["n1"].run(f"docker exec {WEB} sh -c 'echo note >/notes'")
+        refusal = office.sh("n1", f"hasys protect my-wiki --address {VIP} --yes", check=False)
+        assert refusal.status
+        assert "web:/notes" in refusal.output
+        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --skip web:/notes --proof none", "y")
+        office.sh("n1", "docker run --rm $(docker images -q hasys-saved) grep note /notes")
+        office.sh("n1", "hasys diff wiki", check=False)
+        office.wait_redundant("wiki")
+        add_record(office, 1)
+
+        office["n1"].power_off()
+        add_record(office, 2)
+        office["n1"].power_on()
+        office.wait_redundant("wiki")
+        office.sh("n1", f"! docker start {WEB} && {NO_CONTAINER}")
+
+        office.sh("n2", "hasys unprotect wiki --yes")
+        add_record(office, 3, "192.0.2.12")
+        office.sh("n2", f'{POLICY} | grep always && test "$(cat /opt/my-wiki/.env)" = GREETING=hello')
+        for name in ("n1", "n2"):
+            office.sh(name, "! ls /opt/my-wiki /etc/systemd/system | grep -e ^compose -e hasys-compose")
+        office.sh("n1", NO_CONTAINER)
+
+
+@pytest.mark.parametrize("compose", ["docker-compose", "docker compose"], ids=["debian", "plugin"])
+def test_changes_reach_the_standby_and_a_fence_ends_the_containers(images: Images, compose: str) -> None:
+    plugin = os.environ.get("HASYS_COMPOSE_PLUGIN", "")
+    if compose == "docker compose" and not plugin:
+        pytest.skip("HASYS_COMPOSE_PLUGIN is not set")
+    with open_office(images, DOCKER, second=DOCKER) as office:
+        if compose == "docker compose":
+            office["n1"].run("mkdir -p /usr/local/lib/docker/cli-plugins")
+            shutil.copy(plugin, office["n1"].machine.root / "usr/local/lib/docker/cli-plugins/docker-compose")
+        start_project(office, compose)
+        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --yes")
+        office.wait_redundant("wiki")
+        office.sh("n1", f"kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' {WEB})")
+        add_record(office, 1)
+
+        office.sh("n1", "touch image/new && tar -C image -c . | docker import -c 'VOLUME /anonymous' - wiki")
+        office.sh("n1", f"cd /opt/my-wiki && {compose} up -d && {POLICY} | grep no")
+        office.wait_success("n1", "hasys diff wiki | grep wiki:latest")
+        office.sh("n1", "hasys diff wiki --fix --yes")
+        office.wait_redundant("wiki")
+        add_record(office, 2)
+
+        office.sh("n1", "ip link set eth0 down")
+        add_record(office, 3)
+        office.sh("n1", NO_CONTAINER)
+        office.sh("n2", f"docker exec {WEB} sh -c 'test -e /new && echo note >/notes'")
+        office.sh("n1", "ifdown eth0; ifup eth0")
+        print(office.wait_success("n2", "hasys diff wiki | grep -A3 web:/notes"))
