@@ -72,15 +72,22 @@ def start_project(office: Office, compose: str) -> None:
     office.get("http://192.0.2.11/cgi-bin/count?add")
 
 
-def test_project_survives_a_power_loss_and_is_given_back(images: Images) -> None:
+@pytest.mark.parametrize("compose", ["docker-compose", "docker compose"], ids=["debian", "plugin"])
+def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, compose: str) -> None:
+    plugin = os.environ.get("HASYS_COMPOSE_PLUGIN", "")
+    if compose == "docker compose" and not plugin:
+        pytest.skip("HASYS_COMPOSE_PLUGIN is not set")
     with open_office(images, DOCKER) as office:
-        start_project(office, "docker-compose")
+        if compose == "docker compose":
+            office["n1"].run("mkdir -p /usr/local/lib/docker/cli-plugins")
+            shutil.copy(plugin, office["n1"].machine.root / "usr/local/lib/docker/cli-plugins/docker-compose")
+        start_project(office, compose)
         assert "compose-my-wiki" in office.sh("n1", "hasys protect --list").output
         office["n1"].run(f"docker exec {WEB} sh -c 'echo note >/notes'")
         refusal = office.sh("n1", f"hasys protect my-wiki --address {VIP} --yes", check=False)
         assert refusal.status
         assert "web:/notes" in refusal.output
-        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --skip web:/notes --proof none", "y")
+        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --skip web:/notes", "y")
         office.sh("n1", "docker run --rm $(docker images -q hasys-saved) grep note /notes")
         office.sh("n1", "hasys diff wiki", check=False)
         office.wait_redundant("wiki")
@@ -88,43 +95,27 @@ def test_project_survives_a_power_loss_and_is_given_back(images: Images) -> None
 
         office["n1"].power_off()
         add_record(office, 2)
+        office.sh("n2", f"docker export {WEB} | docker import -c 'VOLUME /anonymous' - wiki")
+        office.sh("n2", f"cd /opt/my-wiki && {compose} up -d && {POLICY} | grep no")
         office["n1"].power_on()
-        office.wait_redundant("wiki")
         office.sh("n1", f"! docker start {WEB} && {NO_CONTAINER}")
+        office.sh("n2", f"kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' {WEB})")
+        add_record(office, 3)
+        office.sh("n2", "journalctl -u compose-my-wiki | grep 'restarting web'")
+        office.wait_success("n2", "hasys diff wiki | grep wiki:latest")
+        office.sh("n2", "hasys diff wiki --fix --yes")
+        office.wait_redundant("wiki")
 
-        office.sh("n2", "hasys unprotect wiki --yes")
-        add_record(office, 3, "192.0.2.12")
-        office.sh("n2", f'{POLICY} | grep always && test "$(cat /opt/my-wiki/.env)" = GREETING=hello')
+        office.sh("n2", "ip link set eth0 down")
+        add_record(office, 4)
+        office.sh("n2", f"{NO_CONTAINER} && {{ ifdown eth0; ifup eth0; }}")
+        office.wait_redundant("wiki")
+        office.sh("n1", f"docker exec {WEB} sh -c 'echo note >/later'")
+        office.wait_success("n1", "hasys diff wiki | grep web:/later")
+
+        office.sh("n1", "hasys unprotect wiki --yes")
+        add_record(office, 5, "192.0.2.11")
+        office.sh("n1", f'{POLICY} | grep always && test "$(cat /opt/my-wiki/.env)" = GREETING=hello')
         for name in ("n1", "n2"):
             office.sh(name, "! ls /opt/my-wiki /etc/systemd/system | grep -e ^compose -e hasys-compose")
-        office.sh("n1", NO_CONTAINER)
-
-
-@pytest.mark.parametrize("compose", ["docker-compose", "docker compose"], ids=["debian", "plugin"])
-def test_changes_reach_the_standby_and_a_fence_ends_the_containers(images: Images, compose: str) -> None:
-    plugin = os.environ.get("HASYS_COMPOSE_PLUGIN", "")
-    if compose == "docker compose" and not plugin:
-        pytest.skip("HASYS_COMPOSE_PLUGIN is not set")
-    with open_office(images, DOCKER, second=DOCKER) as office:
-        if compose == "docker compose":
-            office["n1"].run("mkdir -p /usr/local/lib/docker/cli-plugins")
-            shutil.copy(plugin, office["n1"].machine.root / "usr/local/lib/docker/cli-plugins/docker-compose")
-        start_project(office, compose)
-        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --yes")
-        office.wait_redundant("wiki")
-        office.sh("n1", f"kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' {WEB})")
-        add_record(office, 1)
-
-        office.sh("n1", "touch image/new && tar -C image -c . | docker import -c 'VOLUME /anonymous' - wiki")
-        office.sh("n1", f"cd /opt/my-wiki && {compose} up -d && {POLICY} | grep no")
-        office.wait_success("n1", "hasys diff wiki | grep wiki:latest")
-        office.sh("n1", "hasys diff wiki --fix --yes")
-        office.wait_redundant("wiki")
-        add_record(office, 2)
-
-        office.sh("n1", "ip link set eth0 down")
-        add_record(office, 3)
-        office.sh("n1", NO_CONTAINER)
-        office.sh("n2", f"docker exec {WEB} sh -c 'test -e /new && echo note >/notes'")
-        office.sh("n1", "ifdown eth0; ifup eth0")
-        print(office.wait_success("n2", "hasys diff wiki | grep -A3 web:/notes"))
+        office.sh("n2", NO_CONTAINER)
