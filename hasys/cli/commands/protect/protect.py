@@ -16,7 +16,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_o
 from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
-from hasys.cli.commands.protect import addition, flow, jobs, proposal, selection
+from hasys.cli.commands.protect import addition, flow, jobs, later_proof, proposal, selection
 from hasys.cli.commands.protect.directory_checks import with_directory_obstacles
 from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
@@ -159,10 +159,11 @@ def protect(
     with report_proposal(output, expect, dry_run=dry_run) as report:
         describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))
         if group and not describes_new_group and (merged or addition.group_exists(group)):
-            addition.change_group(
+            later_proof.change_and_prove(
                 addition.Addition(
                     group, unit, added, skipped, sorted(set(merged)), dry_run, force, yes, timeout, report
-                )
+                ),
+                proof_settings,
             )
             return
         if merged:
