@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import shlex
 import signal
 from collections.abc import Callable, Iterator
@@ -23,6 +24,7 @@ from hasys.cli.main import app
 from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
+from hasys.model.preparation import StandbyPlan
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import api_pb2 as api
@@ -509,3 +511,17 @@ def test_group_continues_on_the_standby_without_a_path_that_only_the_lost_node_h
         assert (read_layout(cluster), is_served(cluster), len(unfinished_commands(cluster))) == (before, True, 1), (
             output
         )
+
+
+@pytest.mark.parametrize("name", ["protect", "protect: add a unit"])
+def test_confirmed_proposal_covers_the_preparation(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with prepared(scenario := SCENARIOS[name]) as cluster:
+        preview = cluster.must_run(*scenario.command.split(), "--dry-run", "-o", "json")
+        confirmed = (*scenario.command.split(), "--expect", *re.findall(r'"fingerprint": "(\w+)"', preview))
+        with monkeypatch.context() as patch:
+            plans = AsyncMock(return_value=[StandbyPlan("n2", has_work=True, fingerprint="replaces a file")])
+            patch.setattr("hasys.workflows.protection.preparation.plan_preparation", plans)
+            assert has_message(
+                " ".join(cluster.run(*confirmed).terminal.getvalue().split()), "cli_module.proposal_changed"
+            )
+        cluster.must_run(*confirmed)

@@ -362,6 +362,7 @@ def _install(
         plan, manifest=with_display_name(plan.manifest, display_name), display_name=display_name, source=source
     )
     report.propose(plan.manifest, load_manifest(definition, plan.manifest).objects, plan.values)
+    report.seal()
     report.preparation, report.restart_on = list(plan.steps), plan.restart_on
     if plan.addresses is not None:
         plan.addresses.report_site_address_hints(echo)

@@ -55,9 +55,17 @@ class ProposalReport:
         self.warnings.append(text)
 
     def propose(self, manifest: str, objects: Iterable[pb.Object], parameters: Mapping[str, str] | None = None) -> None:
-        """Record the proposed group. Raises :class:`Refused` if the user has confirmed another one."""
+        """Record the proposed group. Call :meth:`seal` before anything is changed."""
         self.fingerprint = hashlib.sha256(manifest.encode()).hexdigest()[:12]
         self.objects, self.parameters = list(map(manifest_of, objects)), dict(parameters or {})
+
+    def seal(self, replacements: Iterable[str] = ()) -> None:
+        """Complete the fingerprint. Raises :class:`Refused` if the user has confirmed another proposal.
+
+        ``replacements`` are the fingerprints of what the preparation replaces on the Standbys.
+        """
+        if details := [*sorted(self.jobs), *replacements]:
+            self.fingerprint = hashlib.sha256(repr((self.fingerprint, details)).encode()).hexdigest()[:12]
         if self.expected_fingerprint not in ("", self.fingerprint):
             raise Refused(
                 msg(

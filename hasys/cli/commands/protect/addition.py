@@ -88,6 +88,7 @@ def change_group(request: Addition) -> None:
     _check_findings(
         request, change, profile, replace(standbys.findings, obstacles=(*obstacles, *standbys.findings.obstacles))
     )
+    request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
     if not _is_confirmed(request):
         return
     if run_with_client(lambda cluster: execution.gather_groups(cluster, change, request.timeout, print_message)):

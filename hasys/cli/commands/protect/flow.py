@@ -62,7 +62,7 @@ def protect_without_module(request: Request) -> None:
             )
     standbys = _check_findings(request, profile, objects)
     proof = _plan_proof(request, objects)
-    if _is_confirmed(request, plan.manifest):
+    if _is_confirmed(request, plan.manifest, standbys):
         standbys.prepare()
         apply_or_roll_back(
             profile,
@@ -119,7 +119,7 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
             )
         )
     proof = _plan_proof(request, manifests.objects)
-    if not _is_confirmed(request, plan.manifest):
+    if not _is_confirmed(request, plan.manifest, standbys):
         return
     standbys.prepare()
     if refusal is not None:
@@ -188,9 +188,10 @@ def _plan_proof(request: Request, objects: Sequence[pb.Object]) -> ProofPlan | N
     return plan_proof(request.group, objects, profile.units, listeners, request.proof, request.report)
 
 
-def _is_confirmed(request: Request, manifest: str) -> bool:
+def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
     """State what applying does, and return whether to apply."""
     jobs.print_jobs(request.jobs, request.report)
+    request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
     print_message(
         msg(
             "protect.consequences",
