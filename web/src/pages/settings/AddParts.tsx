@@ -68,7 +68,7 @@ export function AddParts({ cluster, draft, group }: { cluster: Cluster; draft: D
             >
               <div className="row wrap">
                 {others.map(([name, { labels }]) => (
-                  <Checkbox key={name} mt={6} value={name} label={displayName(name, labels)} />
+                  <Checkbox key={name} mt={6} mr="sm" value={name} label={displayName(name, labels)} />
                 ))}
               </div>
             </Checkbox.Group>
@@ -76,7 +76,7 @@ export function AddParts({ cluster, draft, group }: { cluster: Cluster; draft: D
           <Radio.Group label={t('protect.partsNode')} value={node} onChange={setChosenNode}>
             <div className="row wrap">
               {group.spec.nodes.map(({ name }: { name: string }) => (
-                <Radio key={name} mt={6} value={name} label={name} />
+                <Radio key={name} mt={6} mr="sm" value={name} label={name} />
               ))}
             </div>
           </Radio.Group>
