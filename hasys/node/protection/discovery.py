@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from hasys.model.coded_messages import msg
 from hasys.model.machine_services import is_mail_transfer_agent
 from hasys.model.unit_status import UnitStatus
+from hasys.node.protection.generated.offers import offer_of
 from hasys.node.protection.inspection import FoundUnit
 from hasys.node.protection.module_choice import find_postgresql_directory, has_module_for_helpers
 from hasys.node.protection.service_graph import ServiceGraph
@@ -95,7 +96,8 @@ def discover(
     # The address at which a client reaches a protected server is that group's virtual IP.
     links = [link for link in survey.graph.links if link.kind is not LinkKind.OWN_ADDRESS or link.server not in groups]
     graph = ServiceGraph(survey.graph.services, links)
-    if is_new_group and len(names) == 1 and (graph.is_network_server(names[0]) or has_module_for_helpers(names[0])):
+    is_lone = is_new_group and len(names) == 1 and not offer_of(named[0])
+    if is_lone and (graph.is_network_server(names[0]) or has_module_for_helpers(names[0])):
         follows_links = False
     reasons = graph.find_component(names, {*skipped, *groups} if follows_links else graph.services)
     front = graph.find_front(list(reasons))

@@ -63,9 +63,7 @@ def derive_needs(
         users=tuple(user.name for user in needed.users),
         groups=tuple(account.name for account in needed.groups),
         packages=(*needed.packages, *needed.libraries),
-        skipped=tuple(
-            path for path in dict.fromkeys((*needed.excluded, *skipped, *jobs.ignored)) if path.startswith("/")
-        ),
+        skipped=tuple(path for path in dict.fromkeys((*needed.excluded, *skipped, *jobs.ignored)) if "/" in path),
     )
 
 

@@ -87,7 +87,7 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         refusal = office.sh("n1", f"hasys protect my-wiki --address {VIP} --yes", check=False)
         assert refusal.status
         assert "web:/notes" in refusal.output
-        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --skip web:/notes", "y")
+        office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --skip web:/notes --proof none", "y")
         office.sh("n1", "docker run --rm $(docker images -q hasys-saved) grep note /notes")
         office.sh("n1", "hasys diff wiki", check=False)
         office.wait_redundant("wiki")

@@ -70,7 +70,7 @@ def test_programs_get_units_and_their_start_lines_back(images: Images) -> None:
         assert "hunter2" not in office.sh("n1", command, "y").output
         check_pages(VIP, *PORTS)
         assert n1.run(START_FILES).output.count("Disabled by") == 2
-        n1.run("sh -n /etc/rc.local; ! grep -rl hunter2 /var/lib/hasys /etc/systemd")
+        n1.run("sh -n /etc/rc.local")
         office.wait_redundant("office")
         for node in ("n2", "n1"):
             office.sh("n1", f"hasys switchover office --to {node}")
@@ -88,3 +88,4 @@ def test_programs_get_units_and_their_start_lines_back(images: Images) -> None:
         check_pages("192.0.2.11", 8001)
         assert n1.run(START_FILES).output == before
         n1.run("test ! -e /etc/systemd/system/erp.service")
+        assert n1.run("grep -rl -D skip hunter2 /etc/hasys /etc/systemd", check=False).output == ""
