@@ -187,6 +187,7 @@ nav:
           - reference/manager.md
       - Behavior:
           - reference/directories.md
+          - reference/generated-units.md
           - reference/postgresql-settings.md
           - reference/pacemaker.md
           - reference/import-rate.md
