@@ -86,7 +86,7 @@ def test_module_is_protected_and_repaired_in_a_closed_network(images):
         office.wait_page(f"http://{VIP}/", "Hello")
 
 
-def test_new_machine_gets_the_software_although_the_replicas_are_read_only(images):
+def test_new_machine_gets_the_software(images):
     with open_office(images, SHOP, second=Software(SHOP.packages)) as office:
         office.sh("n1", f"hasys protect --group shop --address {VIP} --proof none --yes")
         office.wait_page(f"http://{VIP}/?add=1", "orders=1")
@@ -94,3 +94,17 @@ def test_new_machine_gets_the_software_although_the_replicas_are_read_only(image
         office.wait_redundant("shop")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
         office.wait_page(f"http://{VIP}/", "host=n4 orders=1 uploads=1")
+
+
+def test_later_plugin_is_installed_although_its_settings_are_a_read_only_replica(images):
+    with open_office(images, SHOP, second=Software(SHOP.packages)) as office:
+        for name in ("n1", "n2"):
+            office[name].run("DEBIAN_FRONTEND=noninteractive apt-get -y purge php8.2-mysql")
+        office.sh("n1", f"hasys protect nginx mariadb --group shop --address {VIP} --proof none --yes")
+        office["n1"].run("DEBIAN_FRONTEND=noninteractive apt-get -y install php-mysql")
+        office.wait_success("n1", "hasys diff shop | grep 'Breaking.*mysql'")
+        assert office.sh("n1", "hasys diff shop --fix --yes", check=False).status == 0, office["n2"].run(_LOGS).output
+        office["n2"].run("! dpkg --audit | grep . && ! touch /etc/php/file")
+        office.wait_redundant("shop")
+        office.sh("n1", "hasys switchover shop --to n2 --yes")
+        office.wait_page(f"http://{VIP}/", "host=n2 orders=0")
