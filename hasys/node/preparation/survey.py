@@ -147,7 +147,8 @@ def _build_requirements(needs: Needs, own: Sequence[pb.Object]) -> Requirements:
     for resource in (*filter(None, map(unwrap_resource, own)), *databases):
         total += implementation_of(resource).requirements(resource)
     scripts = (obj.monitor.spec.script for obj in own if obj.monitor.spec.HasField("script"))
-    return total + Requirements(helpers=tuple(map(Invocation.of, scripts)))
+    has_database = any(unit.startswith("postgresql") for unit in total.units)
+    return total + Requirements(helpers=tuple(map(Invocation.of, scripts)), uses_any_locale=has_database)
 
 
 def _add_paths(files: FileSurvey, needs: Needs, names: _Names, machine: Machine) -> list[str]:
@@ -223,10 +224,15 @@ def _describe_software(
         wanted=tuple(own),
         unrelated=tuple(list_unrelated(inventory, chosen)),
         answers=apt.read_answers(own, configured),
-        cron_files={name: tuple(filter(_CRON_FILE.fullmatch, inventory.files_of(name))) for name in own},
+        cron_files={name: _list_cron_files(inventory, name) for name in own},
         enabled_units=package_units.find_enabled(inventory, chosen),
-        active_services=tuple(systemd.list_active_services()) if systemd.is_running() else (),
+        active_services=tuple(systemd.list_active_services()),
     )
+
+
+def _list_cron_files(inventory: Inventory, name: str) -> tuple[str, ...]:
+    generated = [path] if os.path.exists(path := f"/etc/cron.d/{name}") else []  # By the package's script, with ucf.
+    return tuple(dict.fromkeys((*filter(_CRON_FILE.fullmatch, inventory.files_of(name)), *generated)))
 
 
 def _describe_accounts(files: FileSurvey, needs: Needs, names: _Names, passwords: list[str]) -> tuple[Account, ...]:
