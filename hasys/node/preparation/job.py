@@ -15,10 +15,11 @@ from hasys.api.schema.node_steps import preparation_steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
 from hasys.model.node_jobs import WAIT_SECONDS
 from hasys.model.preparation import Progress
 from hasys.node.jobs import Job
-from hasys.util import dataclass_json
+from hasys.util import dataclass_json, systemd
 from hasys.util.files import read_or_empty, replace_file
 from hasys.util.offers import Offer
 from hasys.util.waiting import Attempts
@@ -30,7 +31,13 @@ _POLL_SECONDS = 2.0
 def get_handlers(config: NodeConfig) -> Handlers:
     def late(name: str) -> Callable[..., Any]:
         """Every other step of a service would otherwise load gRPC and all drivers."""
-        return lambda *arguments: getattr(import_module(_STEPS_MODULE), name)(config, *arguments)
+
+        def run(*arguments: object) -> object:
+            if not systemd.is_running():  # The job could not start, so there is no point in a plan.
+                raise Refused(msg("preparation.no_systemd", "software is copied only between nodes that run systemd"))
+            return getattr(import_module(_STEPS_MODULE), name)(config, *arguments)
+
+        return run
 
     def start(name: str, source: str, fingerprint: str, archives: str) -> None:
         arguments = str(config.path), name, source, fingerprint, archives

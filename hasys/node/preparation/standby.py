@@ -105,7 +105,9 @@ class Gap:
         obstacles = list(blockers.obstacles)
         if directories := [path for path in needs.replicated if path not in blueprint.managed_paths]:
             if running := [unit["Id"] for unit in units if unit.is_active]:
-                steps.append(msg("preparation.stop", "stop {names}, which runs there now", names=list_names(running)))
+                steps.append(
+                    msg("preparation.stop", "stop what already runs there: {names}", names=list_names(running))
+                )
             obstacles += (*check_other_writers(directories, needs.skipped, *units), *_check_kernel())
         obstacles += (
             msg("preparation.masked", "{unit} is masked; run 'systemctl unmask {unit}' there", unit=unit["Id"])
