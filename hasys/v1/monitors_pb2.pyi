@@ -357,7 +357,7 @@ class Proof(_message.Message):
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     method: _builtins.str
-    """Drill | Move"""
+    """Drill | Move | Start (a failure on the first Active)"""
     outcome: _builtins.str
     """Passed | Failed | Inconclusive"""
     trouble: _builtins.str
