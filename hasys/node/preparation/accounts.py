@@ -27,11 +27,11 @@ _ADMINISTRATOR_GROUPS = frozenset(("root", "sudo", "wheel", "admin", "docker", "
 def describe_accounts(users: Iterable[str], groups: Iterable[str]) -> list[Account]:
     """Return those of the accounts that exist here, and the groups of the users. The groups come first."""
     local_users, local_groups, shadow = map(_read_table, ("passwd", "group", "shadow"))
-    found, groups = [], set(groups)
+    found, names = list[Account](), set(groups)
     for name in sorted(users):
         if (membership := Accounts().user(name)) is not None and membership.uid:
             user, (primary, *others), secret = pwd.getpwnam(name), membership.groups, shadow.get(name, [])
-            groups.update(membership.groups)
+            names.update(membership.groups)
             found.append(
                 Account(
                     USER, name, user.pw_uid, is_local=name in local_users, primary_group=primary, groups=tuple(others),
@@ -39,7 +39,7 @@ def describe_accounts(users: Iterable[str], groups: Iterable[str]) -> list[Accou
                     expires="".join(secret[7:8]),
                 )
             )  # fmt: skip
-    for name in sorted(groups, reverse=True):
+    for name in sorted(names, reverse=True):
         if gid := Accounts().group_id(name):
             found.insert(0, Account(GROUP, name, gid, is_local=name in local_groups))
     return [account for account in found if account.is_local or account.id not in _DYNAMIC_IDS]
@@ -51,7 +51,9 @@ def describe_existing(wanted: Sequence[Account]) -> list[Account]:
     for account in wanted:
         names[account.kind].add(account.name)
         with suppress(KeyError):
-            names[account.kind].add((pwd.getpwuid if account.kind == USER else grp.getgrgid)(account.id)[0])
+            names[account.kind].add(
+                pwd.getpwuid(account.id).pw_name if account.kind == USER else grp.getgrgid(account.id).gr_name
+            )
     return describe_accounts(names[USER], names[GROUP])
 
 

@@ -143,7 +143,7 @@ def _build_requirements(needs: Needs, own: Sequence[pb.Object]) -> Requirements:
         managed_paths=needs.replicated,
         shares_files=any(map(os.path.isdir, needs.replicated)),
     )
-    databases = (pb.PostgreSQL(spec={"cluster": name}) for name in needs.databases)
+    databases = (pb.PostgreSQL(spec=pb.PostgreSQLSpec(cluster=name)) for name in needs.databases)
     for resource in (*filter(None, map(unwrap_resource, own)), *databases):
         total += implementation_of(resource).requirements(resource)
     scripts = (obj.monitor.spec.script for obj in own if obj.monitor.spec.HasField("script"))
