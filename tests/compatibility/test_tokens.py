@@ -31,6 +31,7 @@ from hasys.model.in_sync_set import NO_TIMELINE, RESYNCING
 from hasys.model.mount_table import PROCESSES_LINE
 from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.model.operation_requests import COMMAND_FILE_REASON
+from hasys.model.preparation import CRON_PLACEHOLDER
 from hasys.node.installation import unit_files
 from hasys.node.protection.generated.unit_files import HEADER
 from hasys.node.supervision.shutdown_drain import DRAIN_REASON
@@ -163,5 +164,8 @@ def test_marks_of_scheduled_jobs() -> None:
     assert (line.group, line.id) == ("web", "6e0e31")
     assert group_of_placeholder("# hasys moved this file to /etc/hasys-jobs/web/cron.daily/x\n") == "web"
     assert templates.header("web") == "# Made by hasys for the jobs of group web. See 'hasys docs scheduled-jobs'.\n"
+    assert (
+        CRON_PLACEHOLDER == "# hasys has installed this package on a Standby, where its scheduled jobs must not run.\n"
+    )
     assert job_files._LINK_NOTE == "# hasys made this copy in place of a link to "
     assert GATE_MODULE == "hasys.resources.scheduled_jobs.gate"  # An older agent starts it by this name.

@@ -23,6 +23,7 @@ STRING_METHODS = frozenset({
 LISTED_CHARS = 60
 """The length to which the entries of the following lists are cut."""
 TOKENS = frozenset({
+    "# hasys has installed this package on a Standby, where its s",
     "# hasys made this copy in place of a link to ", "^# hasys moved this file to {}/([a-z0-9-]+)/",
     "the client certificate names no role of hasys", "name: mirror", "proven: true\n", "split brain",
     "the file is set aside first", "the disk answers", "disk: ", 'comment "(hasys origin [^"]*)"', " via ", " GROUP",
