@@ -4,21 +4,59 @@ import json
 
 import pytest
 
+from hasys.lab.shell import until
+from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import VIP, Office, open_office
-from tests.e2e.applications.shop import SHOP, SHOP_PACKAGES
+from tests.e2e.applications.shop import SHOP
+from tests.e2e.manual.reader import Reader
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 UNITS = ["mariadb.service", "php8.2-fpm.service", "nginx.service"]
 
 
-def states(office: Office, node: str) -> list[str]:
-    names = " ".join(UNITS)
+LEDGER = r"""
+set -e; cd /etc/systemd/system; mkdir /srv/ledger
+runuser -u postgres -- psql -c 'create user "www-data" superuser' -c 'create table visits (id int)'
+cat >/srv/ledger/server.py <<'END'
+import socket, subprocess
+DATABASE = "postgresql:///postgres"
+control = socket.socket(socket.AF_UNIX)
+subprocess.run(["rm", "-f", "/run/ledger/control.sock"])
+control.bind("/run/ledger/control.sock")
+control.listen()
+server = socket.socket(fileno=3)
+while True:
+    with server.accept()[0] as client:
+        change = "insert into visits values (1);" * (b"/add" in client.recv(9999))
+        count = subprocess.check_output(["psql", DATABASE, "-qAtc", change + "select count(*) from visits"])
+        client.sendall(b"HTTP/1.0 200 OK\r\n\r\nvisits=" + count)
+END
+cat >ledger.service <<'END'
+[Service]
+User=www-data
+WorkingDirectory=/srv/ledger
+ExecStartPre=test ! -e /run/refuse -o ! -e /run/systemd/system/ledger.service.d/zzz-hasys.conf
+ExecStart=/usr/bin/python3 /srv/ledger/server.py
+END
+printf '[Socket]\nListenStream=/run/ledger.sock\n[Install]\nWantedBy=sockets.target\n' >ledger.socket
+printf '[Unit]\nPartOf=ledger.target\nRequires=postgresql.service\n[Service]\nExecStart=sleep 1d\n' >mailer.service
+printf '[Unit]\nWants=mailer.service\n[Install]\nWantedBy=multi-user.target\n' >ledger.target
+echo 'd /run/ledger 0777 - -' >/etc/tmpfiles.d/runtime.conf; systemd-tmpfiles --create runtime.conf
+echo 'server { listen 80; location / { proxy_pass http://unix:/run/ledger.sock; } }' >/etc/nginx/sites-enabled/default
+systemctl enable --now ledger.socket ledger.target; systemctl reload nginx
+"""
+"""A socket-activated server that has had no client, and a worker that only a target starts."""
+LEDGER_UNITS = ["postgresql", "postgresql@15-main", "ledger.socket", "ledger.target", "mailer", "nginx"]
+
+
+def states(office: Office, node: str, units: list[str] = UNITS) -> list[str]:
+    names = " ".join(units)
     return office[node].run(f"systemctl is-enabled {names}; systemctl is-active {names}", check=False).output.split()
 
 
 def test_idle_stack_moves_together_and_is_given_back(images):
-    with open_office(images, SHOP, second=SHOP_PACKAGES) as office:
+    with open_office(images, SHOP) as office:
 
         def get(host: str, query: str = "") -> str:
             options = ("-sS", "--noproxy", "*", "-H", "Cookie: PHPSESSID=" + "a" * 26)
@@ -30,12 +68,42 @@ def test_idle_stack_moves_together_and_is_given_back(images):
         assert sorted(application["units"]) == sorted(UNITS)
         assert "visits=1" in get("192.0.2.11", "?add=1")
 
-        office.sh("n1", f"hasys protect mariadb --group shop --address {VIP} --yes")
+        Reader(office, "guides/protect-a-service.md", ["Protect an application"]).run_rest()
         office.wait_redundant("shop")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
-        assert {"host=n2", "orders=1", "uploads=1", "visits=2"} <= set(get(VIP).split())
+        assert {"host=n2", "orders=1", "uploads=1", "visits=2"} <= set(get("192.0.2.127").split())
 
         office.sh("n1", "hasys unprotect shop --yes")
         assert {"orders=1", "visits=3"} <= set(get("192.0.2.12").split())
         assert states(office, "n2") == before
         assert states(office, "n1") == ["disabled"] * 3 + ["inactive"] * 3
+
+
+def test_wrapped_and_socket_activated_units_survive_a_rollback_and_a_power_loss(images):
+    software = Software(["postgresql nginx python3-venv"])
+    with open_office(images, software) as office:
+
+        def get(url: str) -> str:
+            return office["n2"].run(f"curl -s -m 5 http://{url}", check=False).output.strip()
+
+        office["n1"].run(f"{LEDGER}touch /run/refuse")
+        before = states(office, "n1", LEDGER_UNITS)
+        assert "runs on n1 again" in " ".join(
+            office.sh("n1", f"hasys protect --address {VIP} --yes", check=False).output.split()
+        )
+        assert states(office, "n1", LEDGER_UNITS) == before
+        assert get("192.0.2.11/add") == "visits=1"
+
+        office.sh("n1", f"rm /run/refuse; hasys protect postgresql --group ledger --address {VIP} --yes --proof none")
+        office.wait_redundant("ledger")
+        assert get(f"{VIP}/add") == "visits=2"
+        office["n2"].run("test ! -e /var/lib/postgresql/15/main/postmaster.pid")
+        office["n1"].power_off()
+        until(lambda: get(VIP) == "visits=2", 120, "the application on n2", every=1)
+        office["n1"].power_on()
+        office.wait_redundant("ledger")
+        assert "active" not in states(office, "n1", LEDGER_UNITS[1:])
+
+        office.sh("n2", "hasys unprotect ledger --yes")
+        assert get("192.0.2.12/add") == "visits=3"
+        assert states(office, "n2", LEDGER_UNITS) == before
