@@ -67,6 +67,10 @@ def hand_back(request: Handback, node: str) -> Findings:
             failures.append(str(error))
     if failures:
         raise Refused(join_texts("\n", failures))
+    for unit in set(request.units) - generated if is_holder else ():
+        for name in _list_boot_units(unit, request):
+            if name != unit and not name.endswith(".socket") and not show_unit(name).is_active:
+                systemctl("start", "--", name)  # An inactive wrapper passes no reload on.
     for status in units:
         _remove_takeover_files(status)  # Last, because a second run needs the record of the socket units.
     systemctl("daemon-reload")
@@ -95,13 +99,19 @@ def _restore_boot_settings(unit: str, request: Handback, *, is_holder: bool) -> 
         (directory / _MODULE_SETTINGS).unlink(missing_ok=True)
     wrapper = restore_generated_start(unit, enable=enable)
     if recorded is not None:
-        related = {unit, *(name for key in ("PartOf", "TriggeredBy") for name in show_unit(unit).get_list(key))}
-        # Whoever may edit the label must not be able to enable other units of the machine.
-        names = [name for name in recorded if is_holder and name in related and not (wrapper and name == unit)]
+        names = [name for name in _list_boot_units(unit, request) if is_holder and not (wrapper and name == unit)]
     else:
         names = [] if not enable else [wrapper] if wrapper else [unit, *takeover.read_socket_units(unit)]
     if names:
-        systemctl("enable", "--", *names)
+        systemctl("enable", "--no-reload", "--", *names)
+
+
+def _list_boot_units(unit: str, request: Handback) -> list[str]:
+    """Return the recorded boot units. Whoever may edit their label must not be able to enable any other unit."""
+    if not (recorded := request.boot_units.get(unit)):
+        return []
+    status = show_unit(unit)
+    return [name for name in recorded if name in (unit, *status.get_list("PartOf"), *status.get_list("TriggeredBy"))]
 
 
 def _start(unit: str) -> None:

@@ -43,5 +43,11 @@ def apply_or_roll_back(profile: ServiceProfile, group: str, timeout: float, appl
                     group=group,
                 )
             ) from None
-        outcome = msg("protect.rolled_back", "{unit} runs on {node} again, without protection", unit=unit, node=node)
+        outcome = msg(
+            "protect.rolled_back",
+            "{unit} run{en_s} on {node} again, without protection",
+            en_s="" if profile.units[1:] else "s",
+            unit=unit,
+            node=node,
+        )
         raise Refused(concat(cause, "\n", outcome)) from None
