@@ -51,6 +51,7 @@ MAX_SCANNED_FILES = 20_000
 """The number of files in each directory whose owners are examined."""
 MAX_TIMEOUT_SECONDS = 1800
 """The limit for the timeouts that are taken from a unit, which may have none."""
+MAX_BACKOFF_SECONDS = 3600
 CONNECT_TIMEOUT_SECONDS = 2.0
 
 _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre", "fuse.glusterfs", "fuse.sshfs")
@@ -303,6 +304,7 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         unsupervised_program=names[0] if status["MainPID"] == "0" and names else "",
         boot_units=find_boot_units(status),
         runs_in=offer.runs_in if (offer := offer_of(status)) else (),
+        restart_seconds=min(_parse_seconds(status["RestartUSec"]) or 1, MAX_BACKOFF_SECONDS),
         reports_readiness=bool(sockets) or status["Type"] not in ("simple", "exec", "idle"),
         start_seconds=parse_timeout(status["TimeoutStartUSec"]),
         stop_seconds=parse_timeout(status["TimeoutStopUSec"]),
@@ -324,8 +326,11 @@ def is_listening(listener: Listener, address: str) -> bool:
 
 def parse_timeout(text: str) -> int:
     """Return the seconds of a timeout that systemd prints, such as ``1min 30s`` or ``infinity``."""
-    seconds = sum(int(float(number) * _TIME_UNITS[unit]) for number, unit in re.findall(r"([\d.]+)(d|h|min|s)\b", text))
-    return min(seconds or MAX_TIMEOUT_SECONDS, MAX_TIMEOUT_SECONDS)
+    return min(_parse_seconds(text) or MAX_TIMEOUT_SECONDS, MAX_TIMEOUT_SECONDS)
+
+
+def _parse_seconds(text: str) -> int:
+    return sum(int(float(number) * _TIME_UNITS[unit]) for number, unit in re.findall(r"([\d.]+)(d|h|min|s)\b", text))
 
 
 def _drop_unsuitable_directories(selection: PathSelection, replicated: Collection[str]) -> Iterator[str]:

@@ -22,6 +22,7 @@ from hasys.resources.application.service_interface import Service, ServiceExit, 
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
 from hasys.v1 import objects_pb2
 
+MIN_WORKER_PAUSE_SECONDS = 1.0
 STABLE_RUN_SECONDS = 60.0
 """The run time after which earlier failures are forgotten, unless ten times the start time is longer.
 
@@ -84,9 +85,17 @@ class SupervisedDriver(Driver):
     """A driver that keeps a :class:`Service` running."""
 
     def __init__(
-        self, context: DriverContext, service: Service, restart: objects_pb2.Restart, migrator: Migrator | None = None
+        self,
+        context: DriverContext,
+        service: Service,
+        restart: objects_pb2.Restart,
+        migrator: Migrator | None = None,
+        *,
+        is_worker: bool = False,
     ) -> None:
+        """Create the driver. A worker that exits with status 0 has not failed, and runs again after the backoff."""
         super().__init__(context)
+        self._is_worker = is_worker
         self.migrator = migrator
         self._service = service
         self._service.on_change = self._update_condition_from_status
@@ -169,6 +178,11 @@ class SupervisedDriver(Driver):
         while True:
             try:
                 result = await (self._watch_until_exit() if running else self._start_and_watch())
+                while self._is_worker and result.code == 0 and not explain_deferral(self, result):
+                    self._policy.used = 0
+                    await anyio.sleep(max(self._policy.backoff, MIN_WORKER_PAUSE_SECONDS))
+                    if not explain_deferral(self, result):
+                        result = await self._start_and_watch(is_repetition=True)
             except PermanentError as e:  # A restart cannot fix a missing command or user.
                 self.set_state(State.FAILED, str(e))
                 return
@@ -218,9 +232,10 @@ class SupervisedDriver(Driver):
         if error:
             self.context.record_event("StopFailed", error)
 
-    async def _start_and_watch(self) -> ServiceExit:
+    async def _start_and_watch(self, *, is_repetition: bool = False) -> ServiceExit:
         """Start the service and wait until it exits or fails to start."""
-        self.set_state(State.STARTING, self.condition.message)
+        if not is_repetition:
+            self.set_state(State.STARTING, self.condition.message)
         await self.context.wait_for_permit()
         self._service.started_at = anyio.current_time()
         try:

@@ -23,6 +23,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.api.schema.kinds.systemd_unit import WORKER_RETRIES
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.unit_status import UnitStatus
@@ -73,7 +74,8 @@ def create_systemd_unit_driver(
     paths = replace(paths, cgroup=CompositeCgroup(Path(cgroup_path), external))
     has_moved = last_node not in ("", context.instance.node)
     service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
-    return SupervisedDriver(context, service, spec.restart)
+    is_worker = spec.on_start_failure == objects_pb2.Continue and spec.restart.retries == WORKER_RETRIES
+    return SupervisedDriver(context, service, spec.restart, is_worker=is_worker)
 
 
 class SystemdService(Service):

@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from hasys.api.schema.kinds.systemd_unit import WORKER_RETRIES
 from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.protection.unit_checks import choose_check
@@ -18,7 +19,6 @@ DEFAULT_TIMEOUT_SECONDS = 90
 STOP_MARGIN_SECONDS = 30
 """The time that the group's other resources get to stop after the service."""
 MAX_GROUP_STOP_SECONDS = 3600
-WORKER_RETRIES = 99
 MAX_NAME_LENGTH = 63
 
 _ROUTE_REPLIES = """\
@@ -146,7 +146,10 @@ def _application(
         is_needed = part.unit == profile.unit or any(part.unit in other.after for other in profile.parts)
         if not (is_needed or part.listeners or part.local_endpoint):
             # Many workers exit after some jobs, and one that fails must not take the whole site down.
-            spec |= {"onStartFailure": "Continue", "restart": {"retries": WORKER_RETRIES, "backoff": "5s"}}
+            spec |= {
+                "onStartFailure": "Continue",
+                "restart": {"retries": WORKER_RETRIES, "backoff": f"{part.restart_seconds}s", "startTime": "0s"},
+            }
         yield "SystemdUnit", name, spec
         if check := choose_check(part, has_address=has_address, is_front=part.unit == profile.unit):
             yield "Monitor", _claim_name(f"{name}-answers", taken), check | _restart_action(name)

@@ -71,7 +71,7 @@ def test_idle_stack_moves_together_and_is_given_back(images):
         Reader(office, "guides/protect-a-service.md", ["Protect an application"]).run_rest()
         office.wait_redundant("shop")
         for name in ("mariadb", "php8-2-fpm", "nginx"):
-            office.wait_success("n1", f"hasys get monitors | grep 'shop-{name}-answers.* Ok'")
+            office.wait_success("n1", f"hasys get monitors | grep 'shop-{name}-answers.*Ok'")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
         assert {"host=n2", "orders=1", "uploads=1", "visits=2"} <= set(get("192.0.2.127").split())
 

@@ -128,7 +128,7 @@ class UnitHarness:
         )
         helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
         paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
-        unit_spec = pb.SystemdUnitSpec(unit=UNIT, restart=pb.Restart(retries=1), **spec)  # type: ignore[arg-type]
+        unit_spec = pb.SystemdUnitSpec(unit=UNIT, **({"restart": pb.Restart(retries=1)} | spec))  # type: ignore[arg-type]
         self.create_driver = lambda last_node="": create_systemd_unit_driver(
             context, unit_spec, paths, self.systemd.cgroups, self.systemd, last_node
         )
@@ -452,3 +452,15 @@ async def test_failed_adoption_leaves_the_unit_alone(tmp_path: Path, properties:
 async def test_fence_covers_the_containers_of_a_unit(tmp_path: Path) -> None:
     harness = UnitHarness(tmp_path, runs_in=["compose_shop.slice"])
     assert CgroupTarget(f"{harness.systemd.cgroups}/compose_shop.slice") in harness.driver.fence_targets()
+
+
+@pytest.mark.parametrize(("status", "state", "starts"), [("0", State.RUNNING, 120), ("1", State.FAILED, 100)])
+async def test_only_failed_runs_use_up_the_retries_of_a_worker(
+    tmp_path: Path, status: str, state: State, starts: int
+) -> None:
+    restart = pb.Restart(retries=99, backoff={"seconds": 300}, start_time={})
+    harness = UnitHarness(tmp_path, restart=restart, on_start_failure=pb.Continue)
+    harness.systemd.skips_start, harness.systemd.properties["ExecMainStatus"] = True, status
+    with anyio.move_on_after(120 * 300 - 1):
+        await harness.driver.run()
+    assert (harness.condition[0], harness.starts) == (state, starts)

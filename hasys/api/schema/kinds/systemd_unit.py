@@ -8,6 +8,9 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
+WORKER_RETRIES = 99
+"""With this limit and ``onStartFailure: Continue``, a unit is a worker, which may exit successfully."""
+
 
 def _required_cluster_level(unit: pb.SystemdUnit) -> tuple[str, int] | None:
     if unit.spec.runs_in:
