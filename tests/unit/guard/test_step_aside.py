@@ -150,7 +150,9 @@ def test_operator_can_have_the_groups_of_a_lone_node_fenced(pair, tmp_path, monk
     pair.is_peer_up = False
     pair.guard.deps.agent_stop_announced_at = lambda: agent_restart.stop_announced_at(tmp_path)
     lone_node.fence_groups(
-        SimpleNamespace(run_dir=tmp_path, guard_socket=tmp_path / "none", initial_cluster_timing=lambda: TIMING)
+        SimpleNamespace(
+            name="n1", run_dir=tmp_path, guard_socket=tmp_path / "none", initial_cluster_timing=lambda: TIMING
+        )
     )
     if has_agent_returned:
         pair.guard.agent_connected_at = pair.guard.now() + 1
