@@ -16,7 +16,7 @@ _VERBS = (
 """The words that show "hasys" to be the subject of a sentence."""
 _PROGRAM = rf"(?:hasys (?!{_VERBS}\b)(?=[a-z-])|(?:{'|'.join(_PROGRAMS.split())}) (?=[!-~]))"
 _COMMAND = (
-    r"(?<![A-Za-z0-9])'(?P<quoted>[A-Za-z/][^'\s]* (?!=)[^'\n]*)'"
+    r"(?<![A-Za-z0-9])'(?P<quoted>[A-Za-z/][^'\s]* (?!=)(?:(?!: )[^'\n])*)'"  # ": " marks a sentence in YAML.
     r"|(?:\brun: |실행하십시오: )(?P<announced>[A-Za-z/].*)"
     rf"|(?:^\s*|[:.#$] +|\brun )(?P<bare>{_PROGRAM}.*?)(?= 명령| 문서를| 다음에|$)"
 )
