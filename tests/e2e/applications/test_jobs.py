@@ -95,7 +95,6 @@ def test_jobs_follow_the_group_and_return(images: Images) -> None:
         office.sh(
             "n2", "hasys status nginx; hasys get jobs; hasys diff nginx; crontab -l; hasys events | grep JobInterrupted"
         )
-        office.sh("n2", "! grep -r sesame /var/lib/hasys")
 
         # The stamps of n1 are now older than the last run.
         office.sh("n1", "hasys switchover nginx --yes")
@@ -163,7 +162,11 @@ def test_jobs_reach_an_empty_standby_and_can_be_changed(images: Images) -> None:
             "n2", "crontab -lu deploy | grep gate && ! systemctl is-active certbot.timer && ! ls /etc/cron.d/usage"
         )
 
-        office.sh("n1", "crontab -lu deploy | sed 's/^0 0 30 2/* * * */; $a @daily ls /var/www' | crontab -u deploy -")
+        office.sh(
+            "n1",
+            "crontab -lu deploy | sed 's/^0 0 30 2/* * * */; $a @daily ls /var/www/sesame /var/www' "
+            "| crontab -u deploy -",
+        )
         wait_for(office, "n1", "hasys diff nginx --json | grep unprotected-job")
         office.sh("n1", "hasys diff nginx --fix --yes", check=False)
         office.sh("n2", "crontab -lu deploy | grep '^[*]'")
@@ -171,6 +174,7 @@ def test_jobs_reach_an_empty_standby_and_can_be_changed(images: Images) -> None:
             r"'(hasys protect [^']*--path[^']*)'", office.sh("n1", "hasys diff nginx", check=False).output
         )
         office.sh("n1", f"{advice[0]} report.timer --proof none --yes")
+        office.sh("n1", "grep -rl report.timer /etc/hasys && { grep -rl sesame /etc/hasys; [ $? = 1 ]; }")
         office.sh("n1", "hasys switchover nginx --yes")
         wait_for(
             office,
