@@ -27,6 +27,8 @@ NOT_GENERIC = (
 """The code that writes manifests or translates them to systemd units, and may therefore name any kind."""
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
+        # A proof sends its request to the address, and an added unit starts after it.
+        "node/doctor/application_settings.py", "node/proof/", "workflows/protection/group_change/editor.py",
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/guard/address_", "reconciler/groups/teardown.py",
@@ -77,6 +79,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
+        "workflows/protection/group_change/checks.py",
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
         "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
         "reconciler/groups/teardown.py", "reconciler/guard/standby_groups_sender.py",
@@ -87,6 +90,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/installation/rollback.py",
     ),
     "PostgreSQL": (
+        "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/preparation.py",
+        "workflows/protection/group_change/",
         "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
         "workflows/postgresql/",
         "api/schema/kinds/pooler.py", "node/recovery/database_override.py",
@@ -103,6 +108,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
     ),
     "ReplicatedDirectory": (
+        "node/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/", "reconciler/host/package_upgrades.py",
@@ -115,6 +121,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
+        # The units of an application are proven, prepared on a Standby, added and removed.
+        "cli/commands/protect/later_proof.py", "cli/commands/protect/proof.py", "node/doctor/application_settings.py",
+        "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/group_change/",
+        "resources/application/kind_registration.py",
         "reconciler/drills/coordinator.py", "workflows/membership/node_preparation.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "resources/orphan_cleanup.py",
@@ -127,10 +137,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "node/doctor/confined_services.py",
     ),
     # A failed installation of a module keeps a service that is still starting, and its program may be confined.
-    "Application": ("workflows/installation/rollback.py", "node/doctor/confined_services.py"),
+    "Application": (
+        "workflows/installation/rollback.py", "node/doctor/confined_services.py",
+        "workflows/membership/node_preparation.py",
+    ),
     "Database": ("workflows/installation/rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
+        "node/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
         "cli/commands/protect/proposal.py",
@@ -140,12 +154,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # The agent supplies the health checks of servers, and the addresses of a name.
     "LoadBalancer": ("monitors/load_balancer_checks.py",),
     "DnsName": (
+        "workflows/protection/group_change/editor.py",
         "cli/commands/site_checklist.py", "node/doctor/",
     ),
     "NetbiosName": ("node/doctor/",),
-    "ScheduledJobs": ("workflows/protection/",),
+    "ScheduledJobs": ("workflows/protection/", "cli/commands/protect/", "workflows/membership/node_preparation.py"),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
+        "workflows/protection/group_change/checks.py",
         "reconciler/replicas/postgresql/manager.py",
         "workflows/postgresql/pooler.py",
     ),
@@ -153,6 +169,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Delay": ("api/schema/kinds/ocf_resource.py",),
     # The library of the OCF API reads the spec.
     "OcfResource": (
+        "workflows/protection/group_change/checks.py",
         "ocf/", "store/last_node.py",
         "api/client/__init__.py",
         "api/server/ocf_agents.py",

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Collection, Iterable, Mapping
 from itertools import count
 
-from hasys.api.schema.kinds import Ref, metadata, ref_of, unwrap_resource
+from hasys.api.schema.kinds import RESOURCES, Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.local_paths import add_local_paths, add_local_units, remove_local_units
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.compose import LAYER_PATH
@@ -23,7 +23,7 @@ from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.jobs import build_resource
 from hasys.workflows.protection.service_manifest import MAX_GROUP_STOP_SECONDS, MAX_NAME_LENGTH, default_group_name
 
-_STORAGE_KINDS = ("ReplicatedDirectory", "ReplicatedVolume", "SharedDisk", "ConfigFile")
+_STORAGE_KINDS = ("ConfigFile", *(kind.name for kind in RESOURCES.values() if kind.mount_point))
 
 
 class GroupEditor:
