@@ -52,7 +52,8 @@ printf '[Service]\nExecStart=/bin/sleep infinity\n' >/etc/systemd/system/worker.
 """
 WRITE_AS_THE_SERVICE = """
 echo $$ >/sys/fs/cgroup$(systemctl show -P ControlGroup notes)/cgroup.procs
-setsid -f sh -c 'echo paid; echo draft >&2; exec sleep 900' >/srv/invoices/1 2>/srv/drafts/1 </dev/null
+setsid -f sh -c 'echo paid; echo draft >&2; for i in $(seq 400); do touch /srv/*/1; sleep 2; done' \\
+  >/srv/invoices/1 2>/srv/drafts/1 </dev/null
 """
 
 
@@ -224,8 +225,8 @@ def test_application_is_protected_and_gains_a_unit(browser: Browser, servers: Cl
 
 def test_reported_paths_are_ignored_and_added(browser: Browser, servers: Cluster, tmp_path: Path) -> None:
     for node in servers.nodes:
-        for directory in ("/srv/notes", "/srv/invoices", "/srv/drafts"):
-            booted.disk_at(servers.machine(node), directory)
+        booted.disk_at(servers.machine(node), "/srv")  # The agent looks for no data below an overlay.
+        shell(servers, node, "mkdir /srv/notes /srv/invoices /srv/drafts")
         unit = shlex.quote(NOTES_UNIT.replace("User=notes", ""))
         shell(servers, node, f"printf %s {unit} >/etc/systemd/system/notes.service; systemctl daemon-reload")
     profile = ServiceProfile("notes.service", Prerequisites("n1", "notes.service"), data_directories=("/srv/notes",))
