@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from hasys.cli.commands.approve import describe
 from hasys.cli.commands.module.proposal_report import find_fixes
 from hasys.model.coded_messages import concat
@@ -17,13 +19,14 @@ class NoPackages(Dpkg):
         return ""
 
 
-def test_fixes_create_the_user_before_the_package_can_choose_another_id() -> None:
-    user = Account("nosuchshop", 58_123, "nogroup", "/var/lib/shop")
+@pytest.mark.parametrize(("uid", "start"), [(823, "useradd --system --uid 823"), (58_123, "useradd --uid 58123")])
+def test_fixes_create_the_user_before_the_package_can_choose_another_id(uid: int, start: str) -> None:
+    user = Account("nosuchshop", uid, "nogroup", "/var/lib/shop")
     needed = Prerequisites("n1", "shop.service", packages={"shop": "1"}, users=(user,))
     sent = dataclass_json.encode(check_prerequisites(needed, NoPackages(), has_unit=False))
     obstacles = [concat("n2", ": ", line) for line in dataclass_json.decode(Findings, sent).obstacles]
     add_user, install = find_fixes([*obstacles, "n2: run: anything"])["n2"]
-    assert (add_user.split()[:4], install) == (["useradd", "--system", "--uid", "58123"], "apt install shop -y")
+    assert (add_user.partition(" --gid ")[0], install) == (start, "apt install shop -y")
 
 
 def test_approval_shows_the_changed_lines_only_if_the_base_is_enforced() -> None:
