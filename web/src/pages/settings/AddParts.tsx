@@ -1,6 +1,6 @@
 import { Checkbox, Radio, Switch, TagsInput } from '@mantine/core'
 import { useState } from 'react'
-import { useLocation, useSearch } from 'wouter'
+import { useLocation, useRouter } from 'wouter'
 import { Panel } from '../../components/Panel'
 import type { Draft } from '../../form/draft'
 import fieldClasses from '../../form/Fields.module.css'
@@ -16,7 +16,9 @@ import { ProposalSteps } from '../new/ProposalSteps'
 export function AddParts({ cluster, draft, group }: { cluster: Cluster; draft: Draft; group: Manifest }) {
   const { t } = useI18n()
   const [, navigate] = useLocation()
-  const given = new URLSearchParams(useSearch())
+  // useSearch would decode a percent sign in a path twice.
+  const router = useRouter()
+  const given = new URLSearchParams(router.searchHook(router))
   const [parts, setParts] = useState({
     unit: given.getAll('unit'),
     path: given.getAll('path'),
