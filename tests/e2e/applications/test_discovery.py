@@ -9,6 +9,7 @@ from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import VIP, Office, open_office
 from tests.e2e.applications.shop import SHOP
 from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.steps import missing_output
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -68,7 +69,8 @@ def test_idle_stack_moves_together_and_is_given_back(images):
         assert sorted(application["units"]) == sorted(UNITS)
         assert "visits=1" in get("192.0.2.11", "?add=1")
 
-        Reader(office, "guides/protect-a-service.md", ["Protect an application"]).run_rest()
+        (step,) = Reader(office, "guides/protect-a-service.md", ["Protect an application"]).remaining
+        assert not missing_output(step, office.sh(step.machine, step.text).output)
         office.wait_redundant("shop")
         for name in ("mariadb", "php8-2-fpm", "nginx"):
             office.wait_success("n1", f"hasys get monitors | grep 'shop-{name}-answers.*Ok'")
