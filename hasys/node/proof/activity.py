@@ -19,8 +19,11 @@ class ActivityMeter:
     def __init__(self, list_processes: Mapping[str, Callable[[], Iterable[int]]]) -> None:
         self._list_processes = list_processes
 
-    def find_reached(self, request: Callable[[], object], minimum: int = 0) -> list[str]:
-        """Return the units that work for a request. Give up with [] once they are fewer than ``minimum``."""
+    def find_reached(self, request: Callable[[], object], minimum: int = 0, owner: str = "") -> list[str]:
+        """Return the units that work for a request. Give up with [] once they are fewer than ``minimum``.
+
+        ``owner`` is the unit that has the port. It comes last, and counts even if background work hides its part.
+        """
         busy: list[dict[str, int]] = []
         idle: list[dict[str, int]] = []
         for _ in range(ROUNDS):
@@ -28,6 +31,8 @@ class ActivityMeter:
             busy.append(self._measure(request))
             idle.append(self._measure(partial(time.sleep, max(0.0, time.monotonic() - started - _SETTLE_SECONDS))))
             units = [u for u in self._list_processes if is_reached([b[u] for b in busy], [i[u] for i in idle])]
+            if owner:
+                units = [*(unit for unit in units if unit != owner), owner]
             if len(units) < minimum:
                 return []
         return units

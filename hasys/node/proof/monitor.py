@@ -18,7 +18,7 @@ from hasys.node.proof.activity import ActivityMeter
 from hasys.node.proof.request_choice import REQUEST_TIMEOUT_SECONDS, ProofRequest, RequestChooser, encode_url, port_of
 from hasys.node.proof.web_sites import WEB_SERVERS, find_web_sites
 from hasys.node.protection.address import list_local_addresses
-from hasys.node.protection.processes import find_listeners, inspect_processes, list_unit_processes
+from hasys.node.protection.processes import ProcessFacts, find_listeners, inspect_processes, list_unit_processes
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -43,20 +43,32 @@ def choose_request(
     nearby = sorted(local, key=lambda ip: [(ip != item.ip, ip not in item.network) for item in virtual])
     address = str(nearby[0]) if virtual and nearby else LOOPBACK_ADDRESS
     tcp = [listener for listener in listeners if listener.protocol == "tcp"]
+    facts = {name: inspect_processes(list_unit_processes(status)) for name, status in units.items()}
     if url:
         _check_url(url, ports := {listener.port for listener in tcp})
-        return RequestChooser(LOOPBACK_ADDRESS if is_loopback_url(url) else address, ports, meter).examine(url)
-    facts = [inspect_processes(list_unit_processes(status)) for status in units.values()]
-    servers = [item for item in facts if WEB_SERVERS.intersection(item.names)]
+        address = LOOPBACK_ADDRESS if is_loopback_url(url) else address
+        return RequestChooser(address, ports, meter, _find_port_owners(facts, address)).examine(url)
+    servers = [item for item in facts.values() if WEB_SERVERS.intersection(item.names)]
     likely = _HTTP_PORTS.union(listener.port for item in servers for listener in find_listeners(item.sockets))
     sites = find_web_sites(
-        (name for item in facts for name in item.names), (word for item in facts for word in item.arguments)
+        (name for item in facts.values() for name in item.names),
+        (word for item in facts.values() for word in item.arguments),
     )
     names = [host for host in sites.hosts if not is_loopback_url(f"//{host}")]
     names += (f"[{item.ip}]" if item.version == 6 else str(item.ip) for item in virtual[:1])
     sites = replace(sites, hosts=tuple(dict.fromkeys((*names, socket.gethostname()))))
     ports = {listener.port for listener in tcp if not listener.is_loopback and listener.port in likely}
-    return RequestChooser(address, ports, meter).search(sites, len(units))
+    return RequestChooser(address, ports, meter, _find_port_owners(facts, address)).search(sites, len(units))
+
+
+def _find_port_owners(facts: Mapping[str, ProcessFacts], address: str) -> dict[int, str]:
+    """Return the unit that accepts the connections to each TCP port of an address."""
+    return {
+        listener.port: unit
+        for unit, item in facts.items()
+        for listener in find_listeners(item.sockets)
+        if listener.protocol == "tcp" and (listener.is_wildcard or listener.host == address)
+    }
 
 
 def is_loopback_url(url: str) -> bool:

@@ -7,7 +7,7 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import quote, urljoin, urlsplit
 
@@ -48,8 +48,9 @@ class ProofRequest:
 class RequestChooser:
     """Sends requests to ``address``, which belongs to this machine, whatever host a URL names."""
 
-    def __init__(self, address: str, ports: Collection[int], meter: ActivityMeter) -> None:
-        self._address, self._ports, self._meter = address, ports, meter
+    def __init__(self, address: str, ports: Collection[int], meter: ActivityMeter, owners: Mapping[int, str]) -> None:
+        """``owners`` has the unit that listens on each port, as far as it is known."""
+        self._address, self._ports, self._meter, self._owners = address, ports, meter, owners
 
     def examine(self, url: str) -> ProofRequest:
         """Return the request for a URL that the user has chosen. Raises :class:`Refused` if it does not work now."""
@@ -141,8 +142,8 @@ class RequestChooser:
     def _measure(
         self, url: str, first: Response, minimum: int = 0, *, is_explicit: bool = False
     ) -> ProofRequest | None:
-        responses = [first]
-        reaches = self._meter.find_reached(lambda: responses.append(self._send(url)), minimum)
+        responses, owner = [first], self._owners.get(port_of(url), "")
+        reaches = self._meter.find_reached(lambda: responses.append(self._send(url)), minimum, owner)
         if is_php_source(first.body) or any(response.status != first.status for response in responses):
             return None
         # An application may report an error with status 200. The text of a file is merely data that users edit.

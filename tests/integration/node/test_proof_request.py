@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 from collections.abc import Iterator
@@ -11,10 +12,11 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
+from hasys.model.service_protection import Listener
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.node.proof.activity import ActivityMeter, is_reached
-from hasys.node.proof.monitor import build_monitor
+from hasys.node.proof.monitor import build_monitor, choose_request
 from hasys.node.proof.own_address import find_address_mentions
 from hasys.node.proof.remote_backends import parse_peers
 from hasys.node.proof.request_choice import RequestChooser, encode_url, find_marker
@@ -63,7 +65,7 @@ def server() -> Iterator[HTTPServer]:
         server.cookies = []
         meter = ActivityMeter(dict.fromkeys(server.work, list))
         meter._read = lambda: {unit: dict(times) for unit, times in server.work.items()}
-        server.chooser = RequestChooser("127.0.0.1", [server.server_port], meter)
+        server.chooser = RequestChooser("127.0.0.1", [server.server_port], meter, {})
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
         server.shutdown()
@@ -74,6 +76,15 @@ def test_page_that_reaches_the_database_wins_over_the_default_page(server) -> No
     assert request.url == f"http://wiki.example:{server.server_port}/wiki/Main?lang=ko"
     assert (request.status, request.contains, request.reaches) == (200, "Office wiki", ("web", "database"))
     assert "/new/install.php" not in server.paths
+
+
+def test_unit_that_owns_the_port_is_reached_whatever_its_cpu_time_shows(server, monkeypatch) -> None:
+    # A JVM compiles and collects garbage during the pauses, which hides the cost of a request.
+    monkeypatch.setattr(ActivityMeter, "_read", lambda _: {"java": {}, "db": dict(server.work["database"]), "idle": {}})
+    monkeypatch.setattr("hasys.node.proof.monitor.list_unit_processes", list)
+    units, port = {"java": [os.getpid()], "db": [], "idle": []}, server.server_port
+    request = choose_request(units, [Listener("tcp", port, "127.0.0.1")], [], f"http://wiki.example:{port}/wiki/")
+    assert request.reaches == ("db", "java")
 
 
 def test_static_page_is_reported_as_such_and_may_change(server) -> None:
