@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.kinds import Ref
+from hasys.cli.commands.protect import removal
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
-from hasys.workflows.protection.group_change.transition import find_wrongly_in_sync
+from hasys.workflows.protection.group_change.transition import GroupChange, find_wrongly_in_sync
 from hasys.workflows.protection.protect import load_manifest
 from hasys.workflows.protection.service_manifest import render_manifest, render_parts
 from tests.support.messages import pattern
@@ -60,6 +61,17 @@ def test_removed_unit_takes_its_monitor_along_and_keeps_the_order_of_the_others(
     assert {ref.name for ref in before.keys() - after.keys()} == {"php-service", "php-answers"}
     assert "db-service-2" in layouts.predecessors(after, layouts.units(after)["web.service"])
     assert not layouts.needs_restart(before, after)
+
+
+@pytest.mark.parametrize(("unit", "is_deleted"), [("web.service", True), ("php.service", False)])
+def test_proof_leaves_only_with_the_unit_that_answers_its_request(unit: str, is_deleted: bool, capsys) -> None:
+    spec = {"http": {"url": "https://shop.example/"}, "proof": {"reaches": ["php.service", "web.service"]}}
+    proof = pb.Object(monitor={"metadata": {"name": "web-proof", "group": "web"}, "spec": spec})
+    before = merged_stack() | layouts.layout_of([proof])
+    after = removal._remove(before, "web", [unit], [])
+    assert (Ref("Monitor", "web", "web-proof") not in after) == is_deleted
+    removal._warn(GroupChange("web", "n1", before, after), [unit])
+    assert ("'hasys protect --group web --proof drill'" in capsys.readouterr().err) == is_deleted
 
 
 def test_outer_directory_replaces_an_inner_one_and_excludes_the_same_files() -> None:

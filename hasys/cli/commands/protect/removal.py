@@ -105,7 +105,7 @@ def _find_unit(layout: Layout, group: str, name: str) -> str:
 def _remove(before: Layout, group: str, units: Sequence[str], paths: Sequence[str]) -> Layout:
     editor = GroupEditor(before, group)
     editor.remove([layouts.units(before)[unit] for unit in units])
-    if units:  # A proof without a request repeats the check of one unit, and would fail without that unit.
+    if units:  # A proof would fail without the unit that answers its request, or whose check it repeats.
         editor.remove(
             [
                 ref
@@ -126,6 +126,9 @@ def _remove(before: Layout, group: str, units: Sequence[str], paths: Sequence[st
 def _is_orphaned_proof(spec: mpb.MonitorSpec, before: Layout, after: Layout, units: Sequence[str]) -> bool:
     if not spec.HasField("proof"):
         return False
+    # The last unit has the port. Without a backend, the group still serves the page, and a failure is a true result.
+    if spec.proof.reaches and spec.proof.reaches[-1] in units:
+        return True
     kind, removed = monitor_type(spec), (obj.monitor.spec for ref, obj in before.items() if ref not in after)
     return spec.service.unit in units or any(getattr(other, kind) == getattr(spec, kind) for other in removed)
 
@@ -159,6 +162,15 @@ def _warn(change: GroupChange, units: Sequence[str]) -> None:
                 "{paths} will stay in the group, and be read-only on a Standby; add --path for any that {names} writes",
                 paths=", ".join(paths),
                 names=", ".join(units),
+            )
+        )
+    if any(ref not in change.after and obj.monitor.spec.HasField("proof") for ref, obj in change.before.items()):
+        warn(
+            msg(
+                "group_change.proof_deleted",
+                "the proof checks a unit that leaves the group, and will be deleted; to prove the rest afterwards, "
+                "run 'hasys protect --group {group} --proof drill' on the Active",
+                group=change.group,
             )
         )
     databases = layouts.databases(change.before).items()
