@@ -70,6 +70,13 @@ def summarize(names: Iterable[str]) -> list[str]:
 def save(container: Container) -> str:
     """Commit the container to an image, and return the name of that image."""
     name = f"{SAVED_IMAGE}:{container.details['Name'].lstrip('/')[:100]}-{container.id[:12]}"
+    declared = container.details["Config"].get("Volumes") or {}
+    if any(mount["Destination"] in declared and os.path.isfile(mount["Source"]) for mount in container.mounts):
+        # Compose 1 declares a mounted file as a volume, and Docker cannot run an image that inherits this.
+        script = 'set -o pipefail; docker export "$0" | docker import - "$1"'
+        argv = ("bash", "-c", script, container.id, name)
+        commands.run(argv, timeout=commands.UNTIL_STALLED, environment=docker.ENVIRONMENT)
+        return name
     # A container that the user starts from the image must not count as a part of the project.
     detach = "LABEL com.docker.compose.project=hasys-saved com.docker.compose.oneoff=True"
     docker.run("commit", "--change", detach, container.id, name, timeout=commands.UNTIL_STALLED)
