@@ -16,6 +16,7 @@ from hasys.comparison.machine import is_below
 from hasys.comparison.processes import list_unit_cgroups
 from hasys.comparison.write_watch import WriteWatch
 from hasys.model.coded_messages import msg
+from hasys.node.protection.generated.offers import list_offers
 from hasys.node.protection.path_selection import PathSelection
 from hasys.node.protection.service_paths import RunningService
 
@@ -51,9 +52,13 @@ def add_found_data(
     writers = [service for service in services if not {"postgres", "postmaster"} & set(service.facts.names)]
     if all(set(service.facts.names) <= {"nginx"} for service in writers):
         return []
+    # The files of a user who runs another program without a unit may be those of that program.
+    units = {service.status["Id"] for service in services}
+    others = (offer for unit, offer in list_offers().items() if unit not in units and offer.is_service)
+    shared = {offer.program.uid for offer in others if offer.program}
     found = find_data(
         [*siblings, *(service.status["Id"] for service in writers)],
-        {uid for service in writers for uid in service.facts.uids},
+        {uid for service in writers for uid in service.facts.uids} - shared,
         (*selection.directories, *selection.files, *replicated),
         skipped,
     )

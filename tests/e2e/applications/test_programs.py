@@ -82,7 +82,7 @@ def test_programs_get_units_and_their_start_lines_back(images: Images) -> None:
         office.type("n1", "reboot")
         check_pages("192.0.2.11", *PORTS)
 
-        office.wait_success("n1", f"hasys protect erp --address {VIP} --dry-run")
+        assert "/opt/crm\n" not in office.wait_success("n1", f"hasys protect erp --address {VIP} --dry-run")
         n1.run("touch /home/erp/app/broken")
         assert office.sh("n1", f"hasys protect erp --address {VIP} --yes --timeout 20s", check=False).status
         check_pages("192.0.2.11", 8001)
