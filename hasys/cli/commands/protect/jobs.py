@@ -17,8 +17,10 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.crontab import mask_secrets
 from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import Job, JobPlan, is_job_name
+from hasys.node.protection.generated.offers import list_offers
 from hasys.node.protection.job_search import find_jobs, scope_of
 from hasys.workflows.protection.protect import read_claims
 
@@ -48,6 +50,9 @@ def plan_jobs(request: Request, directories: Sequence[str]) -> Request:
     """Return the request with the jobs of a group that replicates ``directories``."""
     scope = scope_of(request.profile, directories)
     plan = find_jobs(scope, request.added_jobs, request.skipped_jobs, group=request.group)
+    offered = filter(None, map(list_offers().get, request.profile.units))
+    replaced = {mask_secrets(start.line.command) for offer in offered for start in offer.starts}
+    plan = replace(plan, left=tuple(job for job in plan.left if job.summary not in replaced))
     if (plan.taken or plan.ignored) and run_with_client(read_claims).level < cluster_level.APPLICATIONS:
         feature = msg("jobs.feature", "protecting scheduled jobs")
         reason = cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS)
