@@ -13,6 +13,8 @@ from hasys.model.coded_messages import concat
 from hasys.model.group_change import PathCheck
 from hasys.model.service_protection import ServiceProfile
 from hasys.node.protection.application_paths import HOMES
+from hasys.node.protection.generated.offer_paths import check_openers
+from hasys.node.protection.generated.offers import list_offers
 from hasys.node.protection.path_changes import check_paths, measure
 from hasys.util import systemd
 from hasys.workflows.node_calls import call_step
@@ -22,7 +24,9 @@ def with_directory_obstacles(profile: ServiceProfile, standbys: Sequence[str]) -
     """Add the obstacles on this node and the Standbys, such as a shell in a directory or a disk that is too small."""
     jobs = ("cron.service", "crond.service", *systemd.list_active_services(state="activating"))  # These end soon.
     request = PathCheck(profile.directories, (*profile.units, *jobs))
-    obstacles = [*profile.findings.obstacles, *check_paths(request).obstacles]
+    offered = [offer for unit in profile.units if (offer := list_offers().get(unit))]
+    local = check_openers(profile.directories, offered, request.units) if offered else check_paths(request).obstacles
+    obstacles = [*profile.findings.obstacles, *local]
     request = replace(request, size=measure(profile.directories, profile.excluded))
     if HOMES in profile.directories:
         local = (os.path.basename(path) for path in profile.excluded if os.path.dirname(path) == HOMES)

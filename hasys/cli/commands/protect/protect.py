@@ -33,7 +33,6 @@ from hasys.node.protection import inspection
 from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.node.protection.application_paths import HOMES
 from hasys.node.protection.candidates import list_candidates
-from hasys.node.protection.generated.offers import offer_of
 from hasys.node.protection.module_choice import (
     ModuleChoice,
     choose_module,
@@ -227,8 +226,7 @@ def _inspect(
     found = selection.find_units(units, group, skipped, claims, report, force=force, is_alone=is_alone)
     selected = run_with_client(lambda cluster: workflow.select_nodes(cluster, local_node, nodes))
     profile = inspection.inspect_units(found, local_node, added, _only_paths(skipped), claims.paths)
-    # The processes of a unit that does not exist yet cannot be told from others by their cgroup.
-    if profile.parts and not any(offer_of(item.status) for item in found):
+    if profile.parts:
         profile = with_directory_obstacles(profile, selected[1:])
     return profile, selected
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import pwd
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from glob import escape, glob
 
 from hasys.api.schema.string_formats import check_directory
+from hasys.directories.storage.bypassing_writer_detection import find_openers, format_processes
 from hasys.linux import procfs
+from hasys.model.coded_messages import msg
 from hasys.node.compose.containers import Container
 from hasys.node.protection import processes
 from hasys.node.protection.generated import program_unit, project_unit, start_lines
@@ -17,6 +19,7 @@ from hasys.node.protection.generated.offers import Offer
 from hasys.node.protection.generated.running_programs import Program
 from hasys.node.protection.packages import PackageDatabase
 from hasys.node.protection.path_selection import PathEvidence, PathSelection, PathSelector, find_paths
+from hasys.node.protection.programs import show_unit
 
 
 def examine(
@@ -36,6 +39,28 @@ def examine(
     selection.excluded |= {f"{user.pw_dir}/.ssh" for user in pwd.getpwall() if user.pw_dir in selection.directories}
     selection.simplify(skipped)
     return facts, selection
+
+
+def check_openers(directories: Iterable[str], offered: Collection[Offer], units: Iterable[str]) -> Iterator[str]:
+    """Yield an obstacle for each directory that stays in use after the offers and the units have stopped."""
+    statuses = (*map(show_unit, units), *(status for offer in offered for status in (offer.status, *offer.replaced)))
+    stopped = {pid for status in statuses for pid in processes.list_unit_processes(status)}
+    scopes = [f"docker-{container.id}.scope" for offer in offered for container in offer.containers]
+
+    def will_stop(pid: int) -> bool:
+        membership = procfs.read_value(f"/proc/{pid}/cgroup")
+        is_companion = procfs.read_value(f"/proc/{pid}/comm") in ("su", "sudo", "runuser", "tee", "logger")
+        return pid in stopped or not membership or is_companion or any(scope in membership for scope in scopes)
+
+    for path in directories:
+        if users := [process for process in find_openers(path) if not will_stop(process.pid)]:
+            yield msg(
+                "group_change.path_in_use",
+                "{path} is in use by {processes}, whose writes would not be replicated; stop that program or add its "
+                "unit to the group, or leave the directory if it is a shell",
+                path=path,
+                processes=format_processes(users),
+            )
 
 
 def _list_host_settings(container: Container) -> Iterator[str]:

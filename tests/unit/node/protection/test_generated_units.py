@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.node.protection.generated import offers, program_unit, start_lines
+from hasys.node.protection.generated import offer_paths, offers, program_unit, start_lines
 from hasys.node.protection.generated.running_programs import Program, read_program
 from hasys.node.protection.generated.start_lines import StartLine
 from tests.support.messages import pattern
@@ -96,6 +96,13 @@ def test_unit_keeps_the_command_but_not_its_secrets(program: Program, tmp_path: 
     assert ' --token ${ARGUMENT_4} "%%n $$A\\x0aUser=root" ";"\n' in unit.text
     assert "hunter2" not in repr(unit)
     assert unit.environment == {"PASSWORD": "hunter2", "ARGUMENT_4": "hunter2", "LC_ALL": "C"}
+
+
+def test_only_other_processes_keep_a_directory_in_use(program: Program, tmp_path: Path) -> None:
+    offer = offers.Offer("erp", "erp.service", (), program=program)
+    assert not list(offer_paths.check_openers([str(tmp_path)], [offer], ()))
+    (obstacle,) = offer_paths.check_openers([str(tmp_path)], [], ())
+    assert str(program.pid) in obstacle
 
 
 def test_refusal_has_a_draft(program: Program) -> None:
