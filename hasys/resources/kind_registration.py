@@ -20,12 +20,16 @@ if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
     from hasys.resources.systemd_unit.systemctl import Systemctl
 
-SWITCHOVER_HINT = msg(
-    "resource.test_with_switchover", "to test it for real, run 'hasys switchover GROUP' during off-peak hours"
-)
-"""The advice that ends the reason why a group cannot be drilled."""
-
 _Service = TypeVar("_Service")
+
+
+def switchover_hint(group: str) -> str:
+    """Return the advice that ends the reason why a group cannot be drilled."""
+    return msg(
+        "resource.test_group_with_switchover",
+        "to test it for real, run 'hasys switchover {group}' during off-peak hours",
+        group=group,
+    )
 
 
 class ServiceKey(Generic[_Service]):

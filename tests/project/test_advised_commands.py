@@ -85,6 +85,10 @@ def test_wrong_command_is_noticed(command: str) -> None:
     assert find_usage_errors("example", command)
 
 
+def test_advice_to_read_the_log_names_the_node() -> None:
+    assert [code for code, command in advised_commands() if command == "hasys logs"] == []
+
+
 def find_unquoted_paths() -> Iterator[tuple[str, ast.expr]]:
     needed = {
         (code, name) for code, text in advised_commands() for name in _ARGUMENT.findall(text) if name in _PATH_ARGUMENTS

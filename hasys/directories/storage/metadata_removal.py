@@ -25,14 +25,16 @@ _REASON = msg(
 )
 
 
-def remove_metadata(data_dir: Path, group: str, paths: Sequence[str], *, keeps_replica: bool = False) -> None:
+def remove_metadata(
+    data_dir: Path, node: str, group: str, paths: Sequence[str], *, keeps_replica: bool = False
+) -> None:
     """Make ``paths`` directories that were never replicated. The call can be repeated after an interruption.
 
     Quarantined files move to ``PATH.quarantine``. With ``keeps_replica``, the group still has other directories.
     Raises ``Refused`` or ``OSError``.
     """
     if path := next(filter(is_write_protected, paths), ""):
-        raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=path))
+        raise not_released_error(path, node)
     quarantine = Quarantine(data_dir / "quarantine")
     directories = [Path(path, METADATA_DIR) for path in paths]
     directories = [directory for directory in directories if directory.is_dir() and not directory.is_symlink()]
@@ -47,6 +49,17 @@ def remove_metadata(data_dir: Path, group: str, paths: Sequence[str], *, keeps_r
     if marker.exists() and not keeps_replica:
         marker.unlink()
         sync_directory(marker.parent)
+
+
+def not_released_error(name: str, node: str) -> Refused:
+    return Refused(
+        msg(
+            "unprotect.not_released_on",
+            "the agent has not released {name}; see 'hasys logs {node}'",
+            name=name,
+            node=node,
+        )
+    )
 
 
 def _move_quarantined_files(metadata_dir: Path, group: str, quarantine: Quarantine) -> None:

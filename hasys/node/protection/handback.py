@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from hasys.directories.storage.metadata_removal import remove_metadata
+from hasys.directories.storage.metadata_removal import not_released_error, remove_metadata
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import join_texts, msg
@@ -41,9 +41,9 @@ def hand_back(request: Handback, node: str) -> Findings:
         manager_steps.adapt_listen_address(node)
         manager_steps.remove_standby()
     for directory in request.directories:
-        wait_for_release(directory, partial(is_write_protected, directory))
+        wait_for_release(directory, node, partial(is_write_protected, directory))
     for cluster in request.databases:
-        wait_for_release(cluster, partial(is_database_managed, cluster))
+        wait_for_release(cluster, node, partial(is_database_managed, cluster))
     database_units = {name: _units_of_cluster(name) for name in request.databases}
     names = [*request.units, *(unit for own_units in database_units.values() for unit in own_units)]
     for name, own_units in database_units.items():
@@ -153,16 +153,17 @@ def is_database_managed(cluster: str) -> bool:
     )
 
 
-def wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:
+def wait_for_release(name: str, node: str, is_managed: Callable[[], bool]) -> None:
     """Wait for the agent, which releases replicas after the group is gone and does not report when it has finished."""
     if not wait_until(lambda: not is_managed(), RELEASE_TIMEOUT_SECONDS, 0.1):
-        raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=name))
+        raise not_released_error(name, node)
 
 
 def remove_metadata_of(handback: Handback) -> None:
     """Wait until the agent has released the directories, and remove their metadata. Raises :class:`Refused`."""
     wait_until(lambda: not any(map(is_write_protected, handback.directories)), RELEASE_TIMEOUT_SECONDS)
     try:
-        remove_metadata(load_local_config().data_dir, handback.group, handback.directories)
+        config = load_local_config()
+        remove_metadata(config.data_dir, config.name, handback.group, handback.directories)
     except OSError as e:
         raise Refused(f"{e.filename}: {e.strerror}" if e.filename else str(e)) from None

@@ -35,13 +35,13 @@ SAMPLE_SIZE = 50
 """The number of the newest files, and of the others, by which two nodes' versions of a directory are compared."""
 
 
-def get_handlers(data_dir: Path) -> Handlers:
+def get_handlers(data_dir: Path, node: str) -> Handlers:
     return dict(
         (
             group_change_steps.check_paths.handled_by(check_paths),
             group_change_steps.sample_files.handled_by(sample_files),
             group_change_steps.find_written.handled_by(find_written),
-            group_change_steps.release.handled_by(partial(release, data_dir)),
+            group_change_steps.release.handled_by(partial(release, data_dir, node)),
         )
     )
 
@@ -147,7 +147,7 @@ def find_written(units: list[str], directories: list[str]) -> list[str]:
     return [directory for directory in directories if any(is_within(path, directory) for path in used)]
 
 
-def release(data_dir: Path, requests: list[Release], created: list[str]) -> None:
+def release(data_dir: Path, node: str, requests: list[Release], created: list[str]) -> None:
     """Wait until the agent has released some data, and remove its metadata. Then create the missing directories."""
 
     def is_replicated(request: Release, path: str) -> bool:
@@ -156,10 +156,10 @@ def release(data_dir: Path, requests: list[Release], created: list[str]) -> None
 
     for request in requests:
         for name in request.databases:
-            wait_for_release(name, partial(is_database_managed, name))
+            wait_for_release(name, node, partial(is_database_managed, name))
         for path in request.directories:
-            wait_for_release(path, partial(is_replicated, request, path))
+            wait_for_release(path, node, partial(is_replicated, request, path))
     for request in requests:
-        remove_metadata(data_dir, request.group, request.directories, keeps_replica=request.keeps_replica)
+        remove_metadata(data_dir, node, request.group, request.directories, keeps_replica=request.keeps_replica)
     for path in created:
         Path(path).mkdir(parents=True, exist_ok=True)

@@ -68,7 +68,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             service_steps.manager_install.handled_by(lambda protection: manager_steps.install(protection, node)),
             service_steps.manager_start.handled_by(manager_steps.start_standby),
             service_steps.manager_remove.handled_by(manager_steps.remove),
-            *path_changes.get_handlers(config.data_dir).items(),
+            *path_changes.get_handlers(config.data_dir, config.name).items(),
         )
     )
 

@@ -37,7 +37,7 @@ def stop_store_and_hold_lock(
     if not config.me.has_store:
         raise Refused(msg("store_hold.no_store", "{node} has no store", node=config.name))
     refuse_if_shared(config)
-    _stop_store_and_take_lock(RoleLock(config.run_dir, "store"))
+    _stop_store_and_take_lock(RoleLock(config.run_dir, "store"), config.name)
     if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
         backup = read_local_state(config)
     else:
@@ -60,7 +60,7 @@ def stop_store_and_hold_lock(
     stop_event.wait()
 
 
-def _stop_store_and_take_lock(lock: RoleLock) -> None:
+def _stop_store_and_take_lock(lock: RoleLock, node: str) -> None:
     """Stop the store and take its role lock, so that the supervisor adopts this process instead of starting a store."""
     signaled_pid = 0
     for elapsed in Attempts(GIVE_UP_SECONDS, POLL_SECONDS):
@@ -72,4 +72,4 @@ def _stop_store_and_take_lock(lock: RoleLock) -> None:
             signaled_pid = holder.pid
             with suppress(ProcessLookupError):
                 os.kill(holder.pid, signal.SIGKILL if elapsed > KILL_AFTER_SECONDS else signal.SIGTERM)
-    raise Refused(msg("store_hold.stop_timeout", "the store did not stop; check 'hasys logs'"))
+    raise Refused(msg("store_hold.stop_timeout_on", "the store did not stop; check 'hasys logs {node}'", node=node))

@@ -9,10 +9,10 @@ from hasys.resources.application.driver import create_application_driver, create
 from hasys.resources.application.migration import MigrationTunnels
 from hasys.resources.application.preflight import explain_cannot_start
 from hasys.resources.kind_registration import (
-    SWITCHOVER_HINT,
     Implementation,
     PreflightContext,
     ServiceKey,
+    switchover_hint,
 )
 from hasys.v1 import objects_pb2 as pb
 
@@ -57,7 +57,7 @@ def explain_not_drillable(resource: pb.Application | pb.Database | pb.SystemdUni
         "application.drill_external_service",
         "a system service runs it ({cgroups}), and drills have no access to that service; {advice}",
         cgroups=cgroups,
-        advice=SWITCHOVER_HINT,
+        advice=switchover_hint(resource.metadata.group),
     )
 
 

@@ -14,11 +14,11 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.kind_registration import (
-    SWITCHOVER_HINT,
     DrillSandbox,
     Implementation,
     PreflightContext,
     ServiceKey,
+    switchover_hint,
 )
 from hasys.resources.ocf.service import OcfService
 from hasys.resources.ocf.standby_probe import StandbyProber
@@ -93,7 +93,9 @@ def _explain_not_drillable(resource: pb.OcfResource) -> str:
     if not resource.spec.promotable and not is_standard_agent(resource.spec.agent, STORAGE_AGENTS):
         return ""
     return msg(
-        "ocf.drill_obstacle", "hasys cannot clone the data that its OCF agent manages; {advice}", advice=SWITCHOVER_HINT
+        "ocf.drill_obstacle",
+        "hasys cannot clone the data that its OCF agent manages; {advice}",
+        advice=switchover_hint(resource.metadata.group),
     )
 
 

@@ -9,10 +9,10 @@ from hasys.api.schema.kinds import replicated_volume, shared_disk
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.kind_registration import (
-    SWITCHOVER_HINT,
     Implementation,
     PreflightContext,
     ServiceKey,
+    switchover_hint,
 )
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.in_sync_replicas import InSyncRecorder, VolumeRecordStore
@@ -48,7 +48,7 @@ def _drill_obstacle(resource: pb.SharedDisk | pb.ReplicatedVolume) -> str:
     return msg(
         "shared_disk.drill_unsupported",
         "its file system can be mounted on only one node at a time; {advice}",
-        advice=SWITCHOVER_HINT,
+        advice=switchover_hint(resource.metadata.group),
     )
 
 

@@ -29,7 +29,7 @@ def root(tmp_path: Path) -> Path:
 def test_only_the_files_of_the_service_remain(root: Path, tmp_path: Path) -> None:
     (root / ".hasys/aside").mkdir()
     for _ in range(2):
-        remove_metadata(tmp_path / "node", "db", [str(root), str(tmp_path / "missing")])
+        remove_metadata(tmp_path / "node", "n1", "db", [str(root), str(tmp_path / "missing")])
     assert sorted(tmp_path.glob("mysql*/**/*")) == [root / "ibdata1"]
     assert not marker_file(tmp_path / "node", "db").exists()
 
@@ -40,7 +40,7 @@ def test_quarantined_and_displaced_files_stay_in_the_quarantine(root: Path, tmp_
     quarantine = Quarantine(tmp_path / "node/quarantine")
     origin = Origin("ReplicatedDirectory", "db", "db-data", str(root), "it diverged")
     quarantine.register(origin, root / ".hasys/kept-listed", covered_by=str(root))
-    remove_metadata(tmp_path / "node", "db", [str(root)])
+    remove_metadata(tmp_path / "node", "n1", "db", [str(root)])
     entries = {(entry.location / "shop/orders").read_text(): entry for entry in quarantine.entries()}
     assert entries.keys() == {"kept-listed", "kept-unlisted", "aside"}
     assert entries["kept-listed"].origin == origin
@@ -52,7 +52,7 @@ def test_metadata_stays_if_the_quarantined_files_cannot_move(root: Path, tmp_pat
     write(root / ".hasys/kept-1/orders")
     write(tmp_path / "mysql.quarantine")
     with pytest.raises(FileExistsError):
-        remove_metadata(tmp_path / "node", "db", [str(root)])
+        remove_metadata(tmp_path / "node", "n1", "db", [str(root)])
     assert (root / ".hasys/notes").exists()
     assert (root / ".hasys/kept-1/orders").exists()
     assert marker_file(tmp_path / "node", "db").exists()

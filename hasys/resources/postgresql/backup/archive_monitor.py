@@ -78,7 +78,7 @@ class ArchiveMonitor:
             )
             if not row["is_enabled"] or self._tool.spec.read_only or self._verified_until is not None:
                 self._state.report.archived_position = wal.first_unarchived_position
-            self._state.set_warning("restart", "" if row["is_enabled"] else _restart_message())
+            self._state.set_warning("restart", "" if row["is_enabled"] else _restart_message(self._context))
             await archive_slot.retain_wal_from(self._context, session, self._state.report.archived_position)
             if row["is_enabled"] and row["command"] != ("" if is_withheld else self._tool.archive_command()):
                 if anyio.current_time() > self._started_at + ALERT_SECONDS:
@@ -128,7 +128,7 @@ class ArchiveMonitor:
             raise
         except (HasysError, OSError) as e:
             delay, error = role_loop.RETRY_SECONDS, str(e)
-        self.obstacle = error or ("" if is_enabled else _restart_message())
+        self.obstacle = error or ("" if is_enabled else _restart_message(self._context))
         self._refresh_at = anyio.current_time() + delay
         role_loop.report_repository_problem(self._context, "repository", error)
         if not error and state.report.highest_timeline <= wal.timeline:
@@ -200,10 +200,11 @@ def _report_backups(report: pb.PostgreSQLBackupStatus, backups: Sequence[Backup]
         item.finished.FromSeconds(backup.finished)
 
 
-def _restart_message() -> str:
+def _restart_message(context: ReplicaContext) -> str:
     return msg(
-        "postgresql_backup.restart_needed",
-        "archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart GROUP'",
+        "postgresql_backup.group_restart_needed",
+        "archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart {group}'",
+        group=context.quarantine_writer.group,
     )
 
 

@@ -184,9 +184,10 @@ class BackupRunner:
                 raise
             raise Refused(
                 msg(
-                    "postgresql_backup.repository_host",
+                    "postgresql_backup.repository_host_only",
                     "pgBackRest takes backups only on its repository host; schedule them there, and run 'hasys "
-                    "postgresql backup setup GROUP --full-every 0s'",
+                    "postgresql backup setup {group} --full-every 0s'",
+                    group=self._context.quarantine_writer.group,
                 )
             ) from None
         self._state.set_warning("fallback", fallback)

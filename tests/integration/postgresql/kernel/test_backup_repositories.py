@@ -118,7 +118,7 @@ async def test_hasys_completes_the_archive_of_a_repository_host_and_leaves_the_b
         with run_repository_host(env, repository):
             repository.enable()
             cause = await repository.wait_for_event(first, "BackupCompleted" if is_newer else "BackupFailed")
-            assert is_newer or has_message(cause, "postgresql_backup.repository_host")
+            assert is_newer or has_message(cause, "postgresql_backup.repository_host_only")
             env.spec.backup.full_every.FromSeconds(0)
             options = [f"--pg1-path={first.data}", f"--pg1-socket-path={first.cluster.socket_dir}"]
             options += [f"--pg1-port={first.cluster.port}", "--reset-repo1-host", f"--repo1-path={repository.path}"]
