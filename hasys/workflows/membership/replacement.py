@@ -1,13 +1,12 @@
 """Replace a member with a new machine, and include a member in existing groups.
 
-Neither workflow keeps state of its own. Each step is derived from the stored objects, so any server can resume an
-interrupted run.
+Each step is derived from the stored objects, so any server can resume an interrupted run.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import NotAMember
@@ -35,6 +34,7 @@ from hasys.workflows.membership.members import (
     drain_node,
     remove_from_groups,
 )
+from hasys.workflows.membership.temporary_drain import drained_until_prepared
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection
 from hasys.workflows.protection.proof import forget_proofs
@@ -293,8 +293,22 @@ async def _prepare_node(
         is_up = await _node_state(client, node) in _RUNNING_NODE_STATES
         return "" if is_up else msg("member_workflow.node_not_ready", "{node} is not Ready yet", node=node)
 
-    if groups:
-        await _wait(explain_not_running, timeout, on_progress)
+    if not groups:
+        return
+    await _wait(explain_not_running, timeout, on_progress)
+    drain = drained_until_prepared(client, node, on_progress, needs_software=any(plan.runs_programs for plan in plans))
+    async with drain if is_reinstalled else nullcontext():
+        await _execute_preparations(client, node, plans, on_progress, on_warning, confirm)
+
+
+async def _execute_preparations(
+    client: Client,
+    node: str,
+    plans: Sequence[node_preparation.NodePreparation],
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+    confirm: Callable[[], bool] | None,
+) -> None:
     for plan in plans:
         if confirm is not None and plan.runs_programs:
             await node_preparation.install_software(client, node, plan.group, confirm, on_progress, on_warning)
