@@ -39,6 +39,8 @@ _PROBE_SCRIPT = (
 """A datagram to the discard port makes the kernel resolve the address. Many servers have no arping."""
 _FRONT_ENDS = ("virtual_ip", "dns_name", "netbios_name", "load_balancer", "pooler")
 """The kinds that provide no data, so that the resources after them can start without them."""
+_SERVICES = ("systemd_unit", "application", "database", "postgresql", "pooler")
+"""The kinds whose stop or failure leaves the jobs on, as on a single server."""
 
 
 @dataclass(slots=True)
@@ -106,8 +108,11 @@ def render_group(
             service = (*(f"ExecStartPre={command_line(*argv)}" for argv in probes if is_probe_usable(argv)), *service)
         unit = units[key] = unit_name(cluster, name, key)
         order = [f"After={other}" for other in needed]
-        for other in graph[key]:
-            strength = "Wants" if resources[other][1].on_start_failure == pb.Continue else "Requires"
+        is_jobs = obj.HasField("scheduled_jobs")
+        # Nothing would start the jobs again with a service. They still require its disks and addresses.
+        for other in sorted(_find_ancestors(graph, key)) if is_jobs else graph[key]:
+            is_optional = is_jobs and resources[other][0].WhichOneof("kind") in _SERVICES
+            strength = "Wants" if is_optional or resources[other][1].on_start_failure == pb.Continue else "Requires"
             order += [f"{strength}={units[other]}", f"After={units[other]}"]
         if own_unit := obj.systemd_unit.spec.unit:
             result.files[f"{own_unit}.d/{DROP_IN_NAME}"] = _join("[Unit]", f"PartOf={unit}", *order)
@@ -124,6 +129,13 @@ def render_group(
             "[Install]", "WantedBy=multi-user.target",
         )  # fmt: skip
     result.units[name] = list(units.values())
+
+
+def _find_ancestors(graph: dict[str, list[str]], key: str) -> set[str]:
+    found = set(graph[key])
+    for _ in graph:
+        found |= {other for name in found for other in graph[name]}
+    return found
 
 
 def _join(*lines: str) -> str:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import shlex
+import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from hasys.api.schema.kinds import RESOURCES
 from hasys.node.standalone import units
+from hasys.resources.scheduled_jobs.templates import gate_program
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 
@@ -74,3 +78,24 @@ def test_variables_are_only_in_the_private_file() -> None:
 
 def test_arguments_are_not_expanded_by_systemd() -> None:
     assert units.command_line('a "b"\\', "$X %n", ";", "\n") == r'/usr/bin/env "a \"b\"\\" "$$X %%n" ";" "\x0a"'
+
+
+def test_jobs_outlast_a_stopped_service_but_require_its_disk() -> None:
+    result = render(
+        disk=("shared_disk", {}),
+        db=("systemd_unit", {"unit": "db.service", "after": ["disk"]}),
+        jobs=("scheduled_jobs", {"after": ["db"]}),
+    )
+    settings = result.files["standalone-c.web.jobs.service"].splitlines()
+    assert [line for line in settings if line.startswith("Requires=")] == ["Requires=standalone-c.web.disk.service"]
+    assert "After=standalone-c.web.db.service" in settings
+
+
+def test_unit_of_the_jobs_opens_and_closes_their_gate(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr("hasys.model.scheduled_jobs.RUN_DIR", str(tmp_path))
+    settings = render(jobs=("scheduled_jobs", {})).files["standalone-c.web.jobs.service"].splitlines()
+    for prefix, status in (("ExecStart=/", 0), ("ExecStop=/", 1)):
+        for line in (line for line in settings if line.startswith(prefix)):
+            assert str(tmp_path) in line
+            subprocess.run(shlex.split(line.partition("=")[2]), check=True)
+        assert subprocess.run(["sh", "-c", gate_program("web", "python3")], check=False).returncode == status
