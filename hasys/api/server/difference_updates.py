@@ -13,6 +13,7 @@ from hasys.api.schema.protobuf_time_conversion import event_time
 from hasys.model import event_catalog
 from hasys.model.coded_messages import join_texts
 from hasys.model.difference_rules import are_equivalent
+from hasys.model.scheduled_jobs import JOB_KEY, UNPROTECTED_KEY
 from hasys.placement.decision import Event
 from hasys.store.leader.decision_writer import build_event
 from hasys.v1 import api_pb2 as api
@@ -112,10 +113,20 @@ def set_acceptances(group: pb.Group, keys: Collection[str], template: pb.Differe
     return sum(acceptance.ByteSize() for acceptance in updated.acceptances) <= MAX_ACCEPTANCE_BYTES
 
 
-def update_alert(group: pb.Group, clock: str) -> Iterator[pb.Event]:
+def list_new_job_keys(group: pb.Group) -> set[str]:
+    """Return the unannounced differences in jobs. If there are any, add those in units, which gates change."""
+    keys = {item.key for item in differences.evaluate(group) if item.needs_attention}
+    keys -= set(group.status.comparison.alerted)
+    jobs = {key for key in keys if key.startswith((JOB_KEY, UNPROTECTED_KEY))}
+    return jobs and jobs | {key for key in keys if key.startswith("unit:")}
+
+
+def update_alert(group: pb.Group, clock: str, deferred: Collection[str] = ()) -> Iterator[pb.Event]:
     """Record which breaking differences have been announced, and yield an event for new ones or for their end."""
-    comparison, found = group.status.comparison, differences.evaluate(group)
+    comparison, found = group.status.comparison, [d for d in differences.evaluate(group) if d.key not in deferred]
     keys, before = sorted({item.key for item in found if item.needs_attention}), set(comparison.alerted)
+    if deferred and not keys:  # The nodes do not match yet.
+        return
     comparison.alerted[:] = keys
     if new := [item for item in found if item.needs_attention and item.key not in before]:
         cause = join_texts("; ", list(differences.summarize(new).values())[:MAX_EVENT_NODES])

@@ -36,6 +36,8 @@ REPORT_LIFETIME_SECONDS = 45.0
 """The time for which a node's facts count as current. Its agent confirms them every ten seconds."""
 MAX_REPORT_BYTES = 2 * 1024 * 1024
 """The maximum size of the facts of one group on one node."""
+JOB_ALERT_DELAY_SECONDS = 60.0
+"""The time for a command to copy jobs from the Active, and for the other nodes to report them."""
 MAX_ATTEMPTS = 5
 MAX_REASON_CHARS = 256
 MAX_EVENT_KEYS = 5
@@ -54,6 +56,8 @@ class _GroupReports:
     keys_version: str = ""
     first_seen: dict[str, float] = field(default_factory=dict)
     """The time at which each difference that is held back appeared."""
+    job_alert_at: float | None = None
+    """The time at which new differences in jobs are announced, if there are any."""
 
 
 class DifferencesService:
@@ -197,18 +201,30 @@ class DifferencesService:
         is_settling = shared_config_differences.hold_back(stored, group, databases, reports.first_seen, self._clock())
         with suppress(Conflict, NotFound):  # The group has changed, and the next exchange compares it again.
             await self._store(group, [], call, part)
-            reports.compared = None if is_settling else inputs
+            reports.compared = None if is_settling or reports.job_alert_at is not None else inputs
         await asyncio.sleep(0)  # A node can have many groups, and this process also sends heartbeats.
 
     async def _store(self, group: pb.Group, events: Iterable[pb.Event], call: CallContext, part: int) -> None:
         """Write a group whose comparison was updated, unless nothing has changed. May raise ``Conflict``."""
-        events = [*events, *difference_updates.update_alert(group, self._writer.name)]
+        events = [*events, *difference_updates.update_alert(group, self._writer.name, self._defer_job_alert(group))]
         if not group.status.comparison.ByteSize():
             group.status.ClearField("comparison")
         if group == self._machine.group(group.metadata.name):
             return
         update = store_pb2.Mutation(put_status=pb.Object(group=group), expect_version=group.metadata.resource_version)
         await self._writer.write(call, [update, *(store_pb2.Mutation(record=event) for event in events)], part=part)
+
+    def _defer_job_alert(self, group: pb.Group) -> set[str]:
+        """Return the keys that are not announced yet. They count against the redundancy all the same."""
+        reports, keys = self._current_reports(group), difference_updates.list_new_job_keys(group)
+        if not keys:
+            reports.job_alert_at = None
+            return keys
+        commands = (self._machine.cluster() or pb.Cluster()).status.unfinished_commands
+        is_changing = any(record.group == group.metadata.name and not record.interrupted for record in commands)
+        if reports.job_alert_at is None or is_changing:
+            reports.job_alert_at = self._clock() + JOB_ALERT_DELAY_SECONDS
+        return keys if self._clock() < reports.job_alert_at else set()
 
     def _current_reports(self, group: pb.Group) -> _GroupReports:
         """Return the group's reports, without those that are outdated or come from nodes that have left it."""

@@ -13,7 +13,7 @@ from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.call_context import CallContext, committed_version_or_raise
 from hasys.api.server.difference_updates import MAX_DIFFERENCE_BYTES
-from hasys.api.server.differences_service import REPORT_LIFETIME_SECONDS, DifferencesService
+from hasys.api.server.differences_service import JOB_ALERT_DELAY_SECONDS, REPORT_LIFETIME_SECONDS, DifferencesService
 from hasys.api.server.shared_config_differences import SETTLE_SECONDS
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import NotFound, Refused
@@ -224,3 +224,26 @@ async def test_edit_of_a_shared_postgresql_file_is_a_difference_only_if_it_lasts
         leader.now += SETTLE_SECONDS
         await leader.report("n1", {key: file("c")})
     assert await leader.rows() == [(key, "n2", "Breaking")]
+
+
+JOB = {"job:dump.timer": pb.Fact(attributes={"content": "a"}), "unit:dump.timer": file("a")}
+NO_JOB = dict.fromkeys(JOB, pb.Fact())
+
+
+@pytest.mark.parametrize("is_copied", [True, False])
+async def test_missing_job_counts_at_once_but_is_announced_only_if_it_lasts(leader: Leader, is_copied: bool) -> None:
+    await leader.report("n1", JOB)
+    await leader.report("n2", NO_JOB)
+    assert (sorted(await leader.rows()), leader.events()) == ([(key, "n2", "Breaking") for key in JOB], [])
+    for _ in range(3):
+        leader.now += JOB_ALERT_DELAY_SECONDS / 2
+        await leader.report("n1", JOB)
+        await leader.report("n2", JOB if is_copied else NO_JOB)
+    assert leader.events() == ([] if is_copied else ["StandbyDiffers"])
+
+
+async def test_missing_job_does_not_delay_the_alert_for_a_file(leader: Leader) -> None:
+    await leader.report("n1", {**JOB, KEY: file("a")})
+    await leader.report("n2", {**NO_JOB, KEY: file("b")})
+    await leader.report("n2", {**NO_JOB, KEY: file("a")})
+    assert leader.events() == ["StandbyDiffers"]
