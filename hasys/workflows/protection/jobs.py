@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 RUN_WAIT_SECONDS, POLL_SECONDS = 120.0, 2.0
+GATING_STEPS = ("service take-jobs", "service install-jobs")
+"""The steps that would turn the jobs off again if they ended after a release."""
 
 
 def build_resource(group: str, objects: Sequence[pb.Object], plan: JobPlan, without: Collection[str] = ()) -> pb.Object:

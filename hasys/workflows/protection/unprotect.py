@@ -31,6 +31,7 @@ from hasys.workflows.node_calls import (
 )
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.protection.jobs import GATING_STEPS
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_gone
@@ -103,7 +104,7 @@ async def unprotect_group(
         return await _undo_installation(cluster, plan.undo, on_progress)
     handback = plan.handback
     async with _track(cluster, name):
-        await wait_for_abandoned_steps(cluster, handback.units, timeout)
+        await wait_for_abandoned_steps(cluster, (*handback.units, *GATING_STEPS), timeout)
         if group := await rollback.find_group(cluster, name):
             # A node that cannot run the steps must be found while the service still runs.
             await call_step(cluster, handback.holder, service_steps.load(name))
