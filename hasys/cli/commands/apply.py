@@ -31,6 +31,7 @@ from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests,
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings
+from hasys.workflows.protection.deletion_warnings import find_deletion_warnings
 from hasys.workflows.tracking import find_interrupted, track_command
 from hasys.workflows.wait import wait_until_running
 
@@ -328,7 +329,9 @@ class DeleteRequest:
             else {}
         )
         targets = [ref for ref in refs if ref in before] if self.ignore_not_found else refs
-        changes = []
+        changes, warnings = [], await find_deletion_warnings(cluster, targets)
+        for warning in warnings if self.output != "json" else ():
+            warn(msg("cli_member.warning", "warning: {message}", message=warning))
         async for ref in (
             _delete_dry_run(targets, before) if self.dry_run else delete_objects(cluster, targets, self.timeout)
         ):
@@ -337,7 +340,7 @@ class DeleteRequest:
             else:
                 click.echo(f"{ref} deleted{' (dry run)' if self.dry_run else ''}")
         if self.output == "json":
-            print_json({"objects": changes, "warnings": []})
+            print_json({"objects": changes, "warnings": warnings})
 
 
 async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> AsyncIterator[Ref]:

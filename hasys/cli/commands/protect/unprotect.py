@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 
 import click
 
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.protect.orphaned_jobs import release_orphaned_jobs
 from hasys.cli.commands.protect.proposal import confirm
 from hasys.cli.commands.protect.removal import remove_parts
 from hasys.cli.interrupts import multi_step
@@ -15,7 +17,8 @@ from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, Refused, TimedOut
+from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
+from hasys.model.scheduled_jobs import gate_program
 from hasys.model.service_protection import Handback
 from hasys.workflows.protection.unprotect import UnprotectPlan, plan_unprotect, unprotect_group
 
@@ -42,7 +45,13 @@ def unprotect(group: str, units: Sequence[str], paths: Sequence[str], dry_run: b
     if units or paths:
         remove_parts(group, units, paths, timeout, dry_run=dry_run, yes=yes)
         return
-    plan = run_with_client(lambda cluster: plan_unprotect(cluster, group))
+    try:
+        plan = run_with_client(lambda cluster: plan_unprotect(cluster, group))
+    except NotFound:
+        if not os.path.exists(gate_program(group)):
+            raise
+        release_orphaned_jobs(group, dry_run=dry_run, yes=yes)
+        return
     _print_plan(plan)
     if dry_run:
         return
