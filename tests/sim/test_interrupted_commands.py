@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -25,11 +26,12 @@ from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
 from hasys.model.preparation import StandbyPlan
-from hasys.model.scheduled_jobs import JobPlan
+from hasys.model.scheduled_jobs import Job, JobPlan
 from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.membership.members import evacuate_and_remove
 from hasys.workflows.protection.group_change.layout import Layout, layout_of
+from hasys.workflows.protection.jobs import hold_jobs
 from hasys.workflows.tracking import Superseded, track_command
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
 from tests.support.messages import has_message, pattern
@@ -525,3 +527,74 @@ def test_confirmed_proposal_covers_the_preparation(name: str, monkeypatch: pytes
                 " ".join(cluster.run(*confirmed).terminal.getvalue().split()), "cli_module.proposal_changed"
             )
         cluster.must_run(*confirmed)
+
+
+REINSTALL = "member replace n2 n2 --address 192.0.2.2 --ca . --out ."
+
+
+@pytest.mark.parametrize("was_drained", [False, True])
+def test_reinstalled_node_takes_no_group_until_it_is_prepared(was_drained: bool) -> None:
+    def is_drained() -> bool:
+        return any(obj.node.spec.drained for obj in cluster.machine.list("Node"))
+
+    async def install(*_: object) -> None:
+        seen.append(is_drained())
+        if len(seen) == 1:
+            raise Refused("no mirror")
+
+    seen: list[bool] = []
+    with prepared(Scenario("", (SERVICE, *["drain n2"] * was_drained))) as cluster:
+        cluster.patch.setattr("hasys.workflows.membership.node_preparation.install_software", install)
+        assert cluster.run(*REINSTALL.split()).exit_status == 1
+        assert cluster.run("switchover", "db", "--to", "n2").exit_status == 1
+        remedies = [record["remedy"] for record in unfinished_commands(cluster)]
+        assert remedies == ["hasys member replace n2 n2 --address 192.0.2.2"] * (not was_drained)
+        process = cluster.run(*REINSTALL.split(), "--timeout", "5s")
+        assert (seen, is_drained(), unfinished_commands(cluster)) == ([True, True], was_drained, [])
+        if not was_drained:
+            assert process.exit_status == 0
+            cluster.must_run("switchover", "db", "--to", "n2")
+
+
+def test_rollback_gives_the_jobs_back_after_a_slow_step_has_taken_them() -> None:
+    ended: list[str] = []
+
+    async def execute_slowly(name: str, spec: Any) -> None:
+        await asyncio.sleep(5 * ("take-jobs" in spec.command))
+        await execute(name, spec)
+        ended.extend({"take-jobs", "hand-back"}.intersection(spec.command))
+
+    def after_step(process: Process) -> None:
+        if "take-jobs" in str(process.steps[-1]):
+            process.send_signal(signal.SIGTERM)
+
+    with prepared(Scenario("")) as cluster:
+        execute, plan = cluster.nodes._execute, JobPlan((Job("dump.timer", "daily", "root", "dump", ""),))
+        cluster.patch.setattr(cluster.nodes, "_execute", execute_slowly)
+        cluster.patch.setattr("hasys.workflows.protection.protect.hold_jobs", lambda *args: hold_jobs(*args[:3], plan))
+        cluster.run(*PROTECT.split(), "--no-module", after_step=after_step)
+        cluster.sleep(6)
+        assert ended == ["take-jobs", "hand-back"]
+
+
+def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_path: Path) -> None:
+    Path("jobs.yaml").write_text(
+        "{apiVersion: hasys/v1, kind: ScheduledJobs, metadata: {name: jobs, group: db}, spec: {timers: [dump.timer]}}"
+    )
+    config = SimpleNamespace(name="n2", cluster="shop", path=tmp_path / "node.yaml")
+    with prepared(Scenario("", (SERVICE, "apply jobs.yaml"))) as cluster:
+        cluster.patch.setattr("hasys.model.scheduled_jobs.CONFIG_DIR", str(tmp_path))
+        for module in ("protect.orphaned_jobs", "uninstall"):
+            cluster.patch.setattr(f"hasys.cli.commands.{module}.load_local_config", lambda *_: config)
+        cluster.patch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
+        cluster.patch.setattr("hasys.cli.commands.uninstall.install", lambda **_: None)
+        assert "'hasys unprotect db'" in cluster.must_run("delete", "group", "db")
+        assert cluster.run("unprotect", "db", "--yes").exit_status == 1  # This machine has no gate.
+        Path("db").mkdir()
+        Path("db/gate").touch()
+        assert "'hasys unprotect db'" in cluster.must_run("uninstall", "--yes")
+        assert cluster.run("unprotect", "db", "--dry-run").steps == []
+        process = cluster.run("unprotect", "db", "--yes")
+        releases = [step.spec for step in process.steps if "release-jobs" in step.spec.command]
+        assert (process.exit_status, sorted(spec.node for spec in releases)) == (0, sorted(cluster.nodes.servers))
+        assert all("n2" in " ".join(spec.command) for spec in releases)
