@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.node_steps import (
+    group_change_steps,
     group_steps,
     job_steps,
     preparation_steps,
@@ -40,6 +41,9 @@ LATER_STEPS |= {
     getattr(schedule_steps, name) for name in ("take", "list_names", "list_running", "release", "offer", "install")
 }
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
+LATER_STEPS |= {
+    getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")
+}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"
 PEER = {"name": "", "state": "Connected", "role": "Secondary", "disk": "UpToDate", "behind": 0, "left": None}
