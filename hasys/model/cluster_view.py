@@ -340,6 +340,8 @@ class Group:
     """Whether the group has replicated directories."""
     has_unreplicated_directory: bool = False
     """Whether no node reports one of them. One that is added to a running group is replicated from the next start."""
+    new_data_node: str = ""
+    """While the group is being changed, the only node that is known to have the added directories."""
     directory_replicas: Mapping[str, DirectoryReplica] = field(default_factory=dict)
     """The replica of those directories on each node. Nodes that have not reported yet are missing."""
     first_copy: str = ""
@@ -524,6 +526,8 @@ class ClusterView:
     """Whether every member supports recording the destination of a planned move."""
     confirms_moves: bool = True
     """Whether every member confirms that its promotable instances keep up when it is such a destination."""
+    changing_groups: frozenset[str] = frozenset()
+    """The groups whose parts an unfinished command is changing."""
     primary_site: str = ""
     """The site to whose nodes groups move automatically."""
     met_later_site: bool = False

@@ -74,13 +74,23 @@ def _is_same_boot(incarnation: str, boot_id: str) -> bool:
 
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why a planned move could not start the group from the replica on this node, or "" if it could."""
-    if not can_receive_final_batch(node, group, view):
+    if _may_lack_new_data(node, group, view) or not can_receive_final_batch(node, group, view):
         return explain_missing_writes(node, group, view)
     if node in group.directory_replicas[group.record.directories.writer].lagging:
         return msg(
             "placement.directory_replica_lagging", "its directory replica lags too far behind for a planned move"
         )
     return ""  # It receives the final batch after the group stops and before it starts there.
+
+
+def _may_lack_new_data(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether an unfinished change adds directories for which the in-sync set may not account yet."""
+    return (
+        group.name in view.changing_groups
+        and group.new_data_node not in ("", node)
+        and group.new_data_node == group.assignment.current_or_last_node  # Otherwise the loss was accepted.
+        and not group.record.directories.is_forced_by_user(node)
+    )
 
 
 def can_receive_final_batch(node: str, group: Group, view: ClusterView) -> bool:
@@ -101,6 +111,13 @@ def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
     record = group.record.directories
     if not group.has_directories:
         return ""
+    if _may_lack_new_data(node, group, view):
+        return msg(
+            "placement.change_unfinished",
+            "it may lack the data that an unfinished change adds; if that was interrupted, run "
+            "'hasys protect --group {group}'",
+            group=group.name,
+        )
     if not record.members:
         initial = _form_initial_set(group, view)
         return initial if isinstance(initial, str) else ""

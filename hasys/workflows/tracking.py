@@ -15,7 +15,13 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Denied
-from hasys.api.schema.unfinished_commands import HEARTBEAT_SECONDS, NAME_PREFIX, SILENCE_SECONDS, describe_in_progress
+from hasys.api.schema.unfinished_commands import (
+    GROUP_CHANGE,
+    HEARTBEAT_SECONDS,
+    NAME_PREFIX,
+    SILENCE_SECONDS,
+    describe_in_progress,
+)
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
@@ -28,8 +34,6 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 POLL_SECONDS = 0.5
-GROUP_CHANGE = "hasys protect --group"
-"""The ``command`` of every change of a group's parts. It is stored, so it must not change."""
 
 
 class Superseded(Refused):

@@ -14,6 +14,7 @@ import pytest
 from hasys.api.client.caller_certificate_identity import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
+from hasys.api.schema.unfinished_commands import GROUP_CHANGE
 from hasys.cli.lazy_group import _exit
 from hasys.comparison.job_inventory import group_of_placeholder
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
@@ -46,7 +47,6 @@ from hasys.resources.scheduled_jobs.driver import GATE_MODULE
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore, upgrade
-from hasys.workflows.tracking import GROUP_CHANGE
 
 
 @pytest.mark.parametrize(

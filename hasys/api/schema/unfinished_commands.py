@@ -10,10 +10,20 @@ from hasys.v1 import objects_pb2 as pb
 
 NAME_PREFIX = "unfinished-"
 """Distinguishes the name of a record from that of an operation."""
+GROUP_CHANGE = "hasys protect --group"
+"""The ``command`` of every change of a group's parts. It is stored, so it must not change."""
+NEW_DATA_LABEL = "new-data-on"
+"""The label of a group that names the only node known to have the data which an unfinished change adds."""
 HEARTBEAT_SECONDS = 2.0
 """The interval at which a running command repeats its record."""
 SILENCE_SECONDS = 10.0
 """The time without a heartbeat after which a command counts as interrupted."""
+
+
+def find_changing_groups(cluster: pb.Cluster | None) -> frozenset[str]:
+    """Return the groups with a change that is running or was interrupted."""
+    records = cluster.status.unfinished_commands if cluster else ()
+    return frozenset(record.group for record in records if record.command == GROUP_CHANGE)
 
 
 def is_obsolete(record: pb.UnfinishedCommand, group: pb.Group | None) -> bool:

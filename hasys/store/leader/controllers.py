@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from hasys.api.schema.unfinished_commands import find_changing_groups
 from hasys.config import TAKEOVER_POLICIES, NodeConfig
 from hasys.model import cluster_level, event_catalog
 from hasys.model.cluster_view import ClusterView
@@ -189,6 +190,7 @@ class Controllers:
             farms=supports_farms,
             prepares_moves=self._machine.cluster_level >= cluster_level.DESTINATIONS,
             confirms_moves=self._machine.cluster_level >= cluster_level.PROMOTABLE_MOVE_CHECK,
+            changing_groups=find_changing_groups(self._machine.cluster()),
             changing_instances=self._farms.restarting_instances,
             primary_site=self._machine.primary_site,
             met_later_site=bool(self._machine.generations_behind or self._engine.status().generations_behind),

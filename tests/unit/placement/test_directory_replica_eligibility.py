@@ -320,3 +320,10 @@ def test_stopped_group_can_be_forced_onto_a_node_that_has_written_alone(primary_
     )
     forced = Operation(name="forced", type=OperationType.FAILOVER, group="shop", node="n2")
     assert bool(what_if.find_required_force_flag(forced, make_view(group))) == needs
+
+
+@pytest.mark.parametrize(("changing", "expected"), [({"shop"}, "n1"), ({"other"}, "n2")])
+def test_drain_does_not_move_a_group_that_is_gaining_data(changing: set[str], expected: str) -> None:
+    view = replace(make_view(make_group(new_data_node="n1")), changing_groups=frozenset(changing))
+    _, predictions = what_if.predict_operation(Operation("op", OperationType.DRAIN, node="n1"), view)
+    assert predictions["shop"].node == expected

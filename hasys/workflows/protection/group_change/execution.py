@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.unfinished_commands import GROUP_CHANGE
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.util import dataclass_json
@@ -22,7 +23,7 @@ from hasys.workflows.protection.group_change.transition import (
     fetch_objects,
     find_groups_elsewhere,
 )
-from hasys.workflows.tracking import GROUP_CHANGE, find_interrupted, track_command, wait_for_abandoned_steps
+from hasys.workflows.tracking import find_interrupted, track_command, wait_for_abandoned_steps
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

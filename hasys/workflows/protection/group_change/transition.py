@@ -15,6 +15,7 @@ from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.node_steps import group_change_steps, service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.resource_claims import mount_points_overlap
+from hasys.api.schema.unfinished_commands import NEW_DATA_LABEL
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.group_change import PathCheck, Release
@@ -130,6 +131,8 @@ class Transition:
 
     async def _bring_up(self, kept: Layout, unprepared: Collection[str]) -> None:
         """Create and start what is missing. The groups may leave the holder only once the other nodes are ready."""
+        # A cancelled change can have left the label behind.
+        self._target[group_ref(self._change.group)].group.metadata.labels.pop(NEW_DATA_LABEL, "")
         if self._holder in self._absent:
             await self._continue_without_holder(kept)
             return
@@ -138,6 +141,8 @@ class Transition:
             for spec in (obj.group.spec for ref, obj in trial.items() if ref.kind == "Group" and ref not in kept):
                 for entry in [entry for entry in spec.nodes if entry.name in self._absent]:
                     spec.nodes.remove(entry)  # A new group would wait for the report of each of its nodes.
+            if self._change.group in _groups_with_new_data(self._source, self._target):
+                trial[group_ref(self._change.group)].group.metadata.labels[NEW_DATA_LABEL] = self._holder
             await self._apply(trial)
         for name in layouts.group_names(self._target):
             with suppress(*([OperationFailed] if self._is_undo else [])):  # It may have failed before the change too.
@@ -158,6 +163,7 @@ class Transition:
         """Restore the groups, and start those elsewhere that need no data from the holder."""
         waiting = _groups_with_new_data(kept, self._target)
         pinned = layouts.pinned(self._target, self._holder)
+        pinned[group_ref(self._change.group)].group.metadata.labels[NEW_DATA_LABEL] = self._holder
         await self._apply(self._target | {ref: pinned[ref] for ref in map(group_ref, waiting)})
         for name in layouts.group_names(self._target):
             if name not in waiting:
