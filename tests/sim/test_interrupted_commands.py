@@ -598,3 +598,30 @@ def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_pa
         releases = [step.spec for step in process.steps if "release-jobs" in step.spec.command]
         assert (process.exit_status, sorted(spec.node for spec in releases)) == (0, sorted(cluster.nodes.servers))
         assert all("n2" in " ".join(spec.command) for spec in releases)
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ("protect --group db --yes", "switchover db --to n2"),
+        ("cancel unfinished-db", "switchover db --to n2"),
+        ("failover db --to n2 --force --accept-loss --yes",),
+    ],
+)
+def test_group_stays_with_the_data_of_an_interrupted_change(commands: tuple[str, ...]) -> None:
+    def kill(process: Process) -> None:
+        if len(cluster.machine.list("ReplicatedDirectory")) > 1:
+            process.send_signal(signal.SIGKILL)
+
+    with prepared(Scenario("", TWO_GROUPS[:1])) as cluster:
+        cluster.run("protect", "--group", "db", "--path", "client", "--yes", after_step=kill)
+        cluster.sleep(SILENCE_SECONDS + 3)
+        assert cluster.run("start", "db", "--to", "n2").exit_status == 1
+        cluster.must_run("start", "db")
+        for move in ("switchover db --to n2", "failover db --to n2 --force --yes"):
+            output = " ".join(cluster.run(*move.split()).terminal.getvalue().split())
+            assert has_message(output, "placement.change_unfinished"), output
+            assert cluster.nodes.holders["db"][0] == "n1"
+        for command in commands:
+            cluster.must_run(*command.split())
+        assert cluster.nodes.holders["db"][0] == "n2"
