@@ -115,6 +115,8 @@ class UnitProfile:
     """Those of the unit, its socket units and its wrapper units that are enabled."""
     runs_in: tuple[str, ...] = ()
     """The cgroups of its containers."""
+    restart: str = "always"
+    """Its ``Restart=`` setting."""
     restart_seconds: int = 1
     """The pause after which systemd would restart it."""
     reports_readiness: bool = False

@@ -95,14 +95,16 @@ def _list_services() -> Iterator[UnitStatus]:
     for unit in sorted({*systemd.list_active_services(), *activated}):
         if not serves_machine(unit):
             status = show_unit(unit)
-            is_early_boot = status["DefaultDependencies"] == "no"
             is_waiting = unit in activated and status["LoadState"] == "loaded" and status["Type"] != "oneshot"
-            if (
-                not is_early_boot
-                and status["Transient"] != "yes"
-                and (is_waiting or processes.list_unit_processes(status))
-            ):
+            if _is_ordinary(status) and (is_waiting or processes.list_unit_processes(status)):
                 yield status
+
+
+def _is_ordinary(status: UnitStatus) -> bool:
+    """Return False for a unit of the early boot, a transient one, and a scheduled job, which may be running now."""
+    has_timer = any(name.endswith(".timer") for name in status.get_list("TriggeredBy"))
+    is_job = has_timer and status["Restart"] != "always"
+    return not (is_job or status["DefaultDependencies"] == "no" or status["Transient"] == "yes")
 
 
 def _find_related(status: UnitStatus, relations: Iterable[str], aliases: Mapping[str, Collection[str]]) -> set[str]:

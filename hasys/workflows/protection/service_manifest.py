@@ -146,13 +146,20 @@ def _application(
         is_needed = part.unit == profile.unit or any(part.unit in other.after for other in profile.parts)
         if not (is_needed or part.listeners or part.local_endpoint):
             # Many workers exit after some jobs, and one that fails must not take the whole site down.
-            spec |= {
-                "onStartFailure": "Continue",
-                "restart": {"retries": WORKER_RETRIES, "backoff": f"{part.restart_seconds}s", "startTime": "0s"},
-            }
+            spec |= {"onStartFailure": "Continue", "restart": _worker_restart(part)}
         yield "SystemdUnit", name, spec
         if check := choose_check(part, has_address=has_address, is_front=part.unit == profile.unit):
             yield "Monitor", _claim_name(f"{name}-answers", taken), check | _restart_action(name)
+
+
+def _worker_restart(part: UnitProfile) -> dict[str, Any]:
+    """Repeat a worker only if systemd would, because it may be a task that must run once."""
+    restart: dict[str, Any] = {"backoff": f"{part.restart_seconds}s", "startTime": "0s"}
+    if part.restart in ("always", "on-success"):
+        restart["retries"] = WORKER_RETRIES
+    elif part.restart == "no":
+        restart["retries"] = 0
+    return restart
 
 
 def _claim_name(wanted: str, taken: set[str]) -> str:

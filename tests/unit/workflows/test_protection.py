@@ -6,6 +6,7 @@ from ipaddress import ip_interface
 
 import pytest
 
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import ref_of
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile, SingleFile, UnitProfile
@@ -180,3 +181,12 @@ def test_group_with_a_disk_is_refused_with_the_commands_to_run(disk: pb.Object, 
         *commands,
         "systemctl enable --now db.service",
     ]
+
+
+@pytest.mark.parametrize(("setting", "retries"), [("always", 99), ("on-success", 99), ("on-failure", 3), ("no", 0)])
+def test_worker_is_repeated_only_if_systemd_would_repeat_it(setting: str, retries: int) -> None:
+    parts = (UnitProfile("web.service"), UnitProfile("import.service", restart=setting))
+    profile = ServiceProfile("web.service", Prerequisites("n1", "web.service"), parts=parts)
+    spec = load_manifest(render_manifest(profile, "g", ["n1"], None)).objects[-1].systemd_unit.spec
+    fill_defaults(spec)
+    assert (spec.unit, spec.on_start_failure, spec.restart.retries) == ("import.service", pb.Continue, retries)
