@@ -118,6 +118,15 @@ def discover(
     warnings = [_describe_left(unit, link) for unit, link in sorted(left.items())]
     if not graph.services[front].engine:
         warnings += _describe_unlinked(graph, {*reasons, *skipped, *groups})
+    if stopped := [unit for unit in survey.stopped if unit not in {*skipped, *protected}]:
+        warnings.append(
+            msg(
+                "protect.stopped_units",
+                "these services are enabled but not running, so they are left out; start them first if they belong to "
+                "the application: {names}",
+                names=", ".join(stopped),
+            )
+        )
     obstacles = [
         msg(
             "protect.link_own_address",

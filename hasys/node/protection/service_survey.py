@@ -14,7 +14,7 @@ from pathlib import Path
 from hasys.comparison.local_servers import Endpoint
 from hasys.linux import local_sockets
 from hasys.model.machine_services import serves_machine
-from hasys.model.unit_status import UnitStatus
+from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.node.protection import processes
 from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import select_for_application
@@ -43,6 +43,8 @@ class Survey:
 
     running: Mapping[str, RunningService]
     graph: ServiceGraph
+    stopped: Sequence[str] = ()
+    """The enabled services that are stopped or have failed, so that their links are unknown."""
 
 
 def survey_services(named: Sequence[UnitStatus] = ()) -> Survey:
@@ -83,7 +85,24 @@ def survey_services(named: Sequence[UnitStatus] = ()) -> Survey:
         )
     name = socket.gethostname()
     hosts = {name, name.partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())}
-    return Survey(running, ServiceGraph(services, find_links(list(services.values()), hosts)))
+    stopped = [unit for unit in _list_stopped_services() if unit not in running and unit not in replaced]
+    return Survey(running, ServiceGraph(services, find_links(list(services.values()), hosts)), stopped)
+
+
+def _list_stopped_services() -> list[str]:
+    """Return the services that start at boot and are meant to keep running, but do not run now."""
+    listed = systemd.list_active_services(state="inactive,failed") if systemd.is_running() else []
+    if not (units := [unit for unit in listed if unit.endswith(".service") and not serves_machine(unit)]):
+        return []
+    return sorted(
+        status["Id"]
+        for status in parse_units(systemd.control(*systemd.show_arguments(units, ()), check=False).exact_stdout)
+        if status["UnitFileState"] == "enabled"
+        and status["Type"] not in ("oneshot", "idle", "dbus")
+        # The result is also "no" before the conditions are first checked.
+        and (status["ConditionResult"] != "no" or status["ConditionTimestampMonotonic"] == "0")
+        and _is_ordinary(status)
+    )
 
 
 def _list_services() -> Iterator[UnitStatus]:

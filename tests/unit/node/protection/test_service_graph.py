@@ -29,13 +29,18 @@ def graph(*services: Service) -> ServiceGraph:
     return ServiceGraph({item.unit: item for item in services}, find_links(services, ["n1", "192.0.2.11"]))
 
 
-def find(*services: Service, skipped: tuple[str, ...] = (), protected: dict[str, str] | None = None) -> Application:
+def find(
+    *services: Service,
+    skipped: tuple[str, ...] = (),
+    protected: dict[str, str] | None = None,
+    stopped: tuple[str, ...] = (),
+) -> Application:
     """Discover the application of the first service."""
     running = {
         item.unit: RunningService(UnitStatus({"Id": item.unit}), ProcessFacts(), (), PathSelection())
         for item in services
     }
-    survey = Survey(running, graph(*services))
+    survey = Survey(running, graph(*services), stopped)
     return discover([running[services[0].unit].status], skipped, protected or {}, survey, is_new_group=True)
 
 
@@ -141,3 +146,12 @@ def test_units_that_use_each_other_start_in_systemds_order_or_with_the_front_las
 def test_shared_data_links_units_without_ordering_them() -> None:
     web, ftp = service("web", public=80, directories=["/var/www"]), service("ftp", directories=["/var/www/a"])
     assert [item.after for item in find(web, ftp).units] == [(), ()]
+
+
+def test_stopped_service_is_named_unless_it_is_skipped_or_protected() -> None:
+    (warning,) = find(NGINX, PHP, stopped=("old", "db", "poller"), skipped=("old",), protected={"db": "db"}).warnings
+    assert has_message(warning, "protect.stopped_units", names="poller")
+
+
+def test_web_server_whose_backend_is_down_gets_the_warning() -> None:
+    assert has_message(find(NGINX, stopped=("php-fpm",)).warnings[0], "protect.stopped_units", names="php-fpm")

@@ -25,3 +25,22 @@ def simulate_unit(monkeypatch: pytest.MonkeyPatch, properties: dict[str, str]) -
 def test_running_job_is_not_a_service(monkeypatch: pytest.MonkeyPatch, trigger: str, count: int) -> None:
     simulate_unit(monkeypatch, {"TriggeredBy": trigger})
     assert len(list(service_survey._list_services())) == count
+
+
+@pytest.mark.parametrize(
+    ("properties", "is_listed"),
+    [
+        ({}, True),
+        ({"ConditionResult": "no", "ConditionTimestampMonotonic": "0"}, True),
+        ({"ConditionResult": "no", "ConditionTimestampMonotonic": "5"}, False),
+        ({"UnitFileState": "disabled"}, False),
+        ({"Type": "oneshot"}, False),
+        ({"TriggeredBy": "billing.timer"}, False),
+        ({"Id": "smartd.service"}, False),
+    ],
+)
+def test_stopped_service_is_listed_if_it_should_run(
+    monkeypatch: pytest.MonkeyPatch, properties: dict[str, str], is_listed: bool
+) -> None:
+    simulate_unit(monkeypatch, properties)
+    assert bool(service_survey._list_stopped_services()) is is_listed
