@@ -81,8 +81,8 @@ def find_units(
         is_new_group=True,
         follows_links=is_supported and not is_alone,
     )
-    obstacles = [*application.obstacles, *_describe_other_groups(application)]
-    for line in (*application.warnings, *(obstacles if force else ())):
+    obstacles = application.obstacles
+    for line in (*application.warnings, *_describe_other_groups(application, group), *(obstacles if force else ())):
         report.warn(line)
     if obstacles and not force:
         report.obstacles += obstacles
@@ -91,19 +91,21 @@ def find_units(
     return application.units
 
 
-def _describe_other_groups(application: discovery.Application) -> Iterator[str]:
-    """Yield an obstacle if a part of the application is protected, with the command that makes it one group."""
+def _describe_other_groups(application: discovery.Application, new_group: str) -> Iterator[str]:
+    """Yield a warning if a part of the application is protected, with the command that makes it one group."""
     for link in application.protected_links[:1]:
         unit = link.server if link.server in application.protected else link.client
         group = application.protected[unit]
-        merges = (word for name in sorted({*application.protected.values()} - {group}) for word in ("--merge", name))
+        others = sorted({*application.protected.values(), new_group} - {group})
+        merges = (word for name in others for word in ("--merge", name))
         yield msg(
             "protect.linked_to_group",
-            "{reason}, and group {group} protects {unit}; add '--skip {unit}', or move them together:\n  {command}",
+            "{reason}, but {unit} is in group {group}, which moves separately. The application works only while the "
+            "groups are on one node, so merge them afterwards:\n  {command}",
             reason=link.reason,
             group=group,
             unit=unit,
-            command=shlex.join(["hasys", "protect", *application.names, "--group", group, *merges]),
+            command=shlex.join(["hasys", "protect", "--group", group, *merges]),
         )
 
 

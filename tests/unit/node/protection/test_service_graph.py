@@ -7,6 +7,9 @@ from typing import Any
 
 import pytest
 
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.commands.protect import selection
+from hasys.model import cluster_level
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection.discovery import Application, discover
@@ -16,6 +19,7 @@ from hasys.node.protection.service_graph import ServiceGraph
 from hasys.node.protection.service_links import Service, find_links
 from hasys.node.protection.service_paths import RunningService
 from hasys.node.protection.service_survey import Survey
+from hasys.workflows.protection.protect import Claims
 from tests.support.messages import has_message
 
 
@@ -155,3 +159,13 @@ def test_stopped_service_is_named_unless_it_is_skipped_or_protected() -> None:
 
 def test_web_server_whose_backend_is_down_gets_the_warning() -> None:
     assert has_message(find(NGINX, stopped=("php-fpm",)).warnings[0], "protect.stopped_units", names="php-fpm")
+
+
+def test_link_to_another_group_is_a_warning_with_the_merge_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    claims, report = Claims({"mariadbd": "db"}, {}, cluster_level.APPLICATIONS), ProposalReport()
+    application = find(NGINX, PHP, MARIADB, protected=dict(claims.units))
+    monkeypatch.setattr("hasys.node.protection.generated.offers.resolve", lambda name: [UnitStatus({"Id": name})])
+    monkeypatch.setattr("hasys.node.protection.discovery.discover", lambda *_, **__: application)
+    monkeypatch.setattr(selection, "_survey_machine", lambda: None)
+    assert selection.find_units(["nginx"], "web", (), claims, report, force=False) == application.units
+    assert has_message(report.warnings[0], "protect.linked_to_group", command="hasys protect --group db --merge web")
