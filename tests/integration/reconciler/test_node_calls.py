@@ -26,6 +26,7 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.model.service_protection import Findings, Handback
 from hasys.node import jobs, witness_job_step
+from hasys.node.preparation import job as preparation_job
 from hasys.node.protection import step_command as service_command
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.drills.coordinator import DrillInconclusive
@@ -106,6 +107,7 @@ def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
 def test_every_step_has_a_handler(node: Any) -> None:
     config = MagicMock()
     processes = {*volume_command.get_handlers(), *service_command.get_handlers(config), *jobs.get_handlers(config)}
+    processes.update(preparation_job.get_handlers(config))
     assert {step for step in STEPS if not step.in_agent} == processes | {service_steps.describe_setup}
     assert {step for step in STEPS if step.in_agent and step.is_internal} == set(node.handlers)
 
