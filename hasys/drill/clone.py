@@ -81,15 +81,28 @@ class DirectoryClone:
         has_changed = self._cloned.get(prefix) != version
         with suppress(FileNotFoundError):  # If it was removed meanwhile, the next pass removes the clone.
             entries = {entry.name: entry for entry in os.scandir(source) if prefix or entry.name != METADATA_DIR}
-            for name in set(os.listdir(target)) - entries.keys() if has_changed else ():
+            is_directory = {entry.name: entry.is_dir(follow_symlinks=False) for entry in os.scandir(target)}
+            for name in is_directory.keys() - entries.keys() if has_changed else ():
                 _remove(f"{target}{name}")
             for name, entry in entries.items():
                 with suppress(FileNotFoundError):
-                    count += self._clone_entry(f"{prefix}{name}", entry.stat(follow_symlinks=False))
+                    # The frozen pass visits every file, so an unchanged one must cost only this system call.
+                    path, found = f"{prefix}{name}", entry.stat(follow_symlinks=False)
+                    if is_directory.get(name) and stat.S_ISDIR(found.st_mode):
+                        count += self._clone_directory(f"{path}/", found)
+                    elif is_directory.get(name) is not False or not self._is_unchanged(path, found):
+                        count += self._clone_entry(path, found)
             if has_changed or count:
                 _copy_attributes(source, target, info)
             self._record_cloned_version(prefix, version)
         return count
+
+    def _is_unchanged(self, name: str, info: os.stat_result) -> bool:
+        """Return whether a file was cloned in this version. One with hard links is examined in every pass."""
+        known = self._cloned.get(name)
+        if known is None or info.st_nlink > 1:
+            return False
+        return (known.inode, known.ctime_ns, known.size) == (info.st_ino, info.st_ctime_ns, info.st_size)
 
     def _clone_entry(self, name: str, info: os.stat_result) -> int:
         source, target, kind = f"{self.path}/{name}", f"{self.clone_path}/{name}", stat.S_IFMT(info.st_mode)
