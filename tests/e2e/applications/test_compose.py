@@ -108,8 +108,10 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
 
         office.sh("n2", "ip link set eth0 down")
         add_record(office, 4)
-        office.sh("n2", f"{NO_CONTAINER} && {{ ifdown eth0; ifup eth0; }}")
+        # The guard freezes the group, and kills it once it learns that the group has moved.
+        office.sh("n2", "grep -x 1 /sys/fs/cgroup/compose_my.wiki.slice/cgroup.freeze && { ifdown eth0; ifup eth0; }")
         office.wait_redundant("wiki")
+        office.wait_success("n2", NO_CONTAINER)
         office.sh("n1", f"docker exec {WEB} sh -c 'echo note >/later'")
         office.wait_success("n1", "hasys diff wiki | grep web:/later")
 
