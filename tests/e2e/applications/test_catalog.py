@@ -10,10 +10,15 @@ from hasys.lab.shell import LabError, until
 from tests.e2e.applications.browser import Browser
 from tests.e2e.applications.catalog.base import JOB_TAG, Application
 from tests.e2e.applications.catalog.cacti import Cacti
+from tests.e2e.applications.catalog.davical import DAViCal
+from tests.e2e.applications.catalog.devpi import Devpi
+from tests.e2e.applications.catalog.dokuwiki import DokuWiki
+from tests.e2e.applications.catalog.mailman import Mailman
 from tests.e2e.applications.catalog.mediawiki import MediaWiki
 from tests.e2e.applications.catalog.redmine import Redmine
 from tests.e2e.applications.catalog.request_tracker import RequestTracker
 from tests.e2e.applications.catalog.roundcube import Roundcube
+from tests.e2e.applications.catalog.synapse import Synapse
 from tests.e2e.applications.catalog.tomcat import Tomcat
 from tests.e2e.applications.catalog.tryton import Tryton
 from tests.e2e.applications.catalog.wagtail import Wagtail
@@ -24,7 +29,10 @@ from tests.e2e.manual.servers import ADDRESSES
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-APPLICATIONS = (WordPress, MediaWiki, Redmine, Zabbix, Roundcube, Tomcat, Cacti, RequestTracker, Tryton, Wagtail)
+APPLICATIONS = (
+    WordPress, MediaWiki, Redmine, Zabbix, Roundcube, Tomcat, Cacti, RequestTracker, Tryton, Wagtail,
+    DokuWiki, DAViCal, Synapse, Devpi, Mailman,
+)  # fmt: skip
 WAIT_SECONDS = 180
 
 

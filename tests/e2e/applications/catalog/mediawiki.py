@@ -1,4 +1,4 @@
-"""MediaWiki with Apache, mod_php, MariaDB and its job runner."""
+"""MediaWiki with Apache, mod_php and MariaDB."""
 
 import json
 
