@@ -41,6 +41,8 @@ class GroupState:
     """The group of each unit that another group runs."""
     job_cgroups: tuple[str, ...] = ()
     """The cgroups of the group's timers, whose writes count too."""
+    linked_units: tuple[str, ...] = ()
+    """The services that count as used even if no connection to them is seen."""
 
 
 class Coverage:
@@ -54,6 +56,7 @@ class Coverage:
         self._machine, self._record, self._own_paths = machine, record, own_paths
         self._data, self._accounts = WrittenDataTracker(record), AccountTracker(machine, record)
         self._services = ServiceTracker(machine, record)
+        self._used: set[str] = set()
         self._is_stateless = True
         self._ignored: tuple[str, ...] = ()
         self._uids: set[int] = set()
@@ -100,12 +103,16 @@ class Coverage:
         record.services = tuple(
             unit
             for unit in record.services
-            if unit not in (*requirements.units, *state.local_units)
-            # hasys runs the group's database without its unit.
-            if not (requirements.replicating_users and unit.startswith("postgresql"))
+            if self._is_outside(unit, requirements)
             if unit != MANAGED_DATABASE or unit in state.unit_groups or self._services.is_running(unit)
         )
-        discovery.keys |= {f"service:{unit}": True for unit in record.services}
+        self._used = {*record.services, *(unit for unit in state.linked_units if self._is_outside(unit, requirements))}
+        discovery.keys |= {f"service:{unit}": True for unit in sorted(self._used)}
+
+    def _is_outside(self, unit: str, requirements: Requirements) -> bool:
+        if requirements.replicating_users and unit.startswith("postgresql"):
+            return False  # hasys runs the group's database without its unit.
+        return unit not in (*requirements.units, *self.state.local_units)
 
     def _inspect(self, discovery: Discovery, requirements: Requirements, pids: Sequence[int], now: float) -> None:
         machine, record, data, scope = self._machine, self._record, self._data, self._scope
@@ -144,7 +151,7 @@ class Coverage:
 
     def _describe_service(self, unit: str) -> dict[str, str]:
         attributes = {}
-        if unit in self._record.services:
+        if unit in self._used:
             attributes = {"used": self.state.node, "group": self.state.unit_groups.get(unit, "")}
         if self._is_stateless and self._services.is_running(unit):  # A proxy can have a backend on every node.
             attributes["available"] = "yes"

@@ -160,6 +160,8 @@ class ServiceProfile:
     findings: Findings = Findings()
     parts: tuple[UnitProfile, ...] = ()
     """All units of an application in start order. A lone service has none."""
+    linked_units: tuple[str, ...] = ()
+    """The units of other groups that belong with these."""
 
     @property
     def units(self) -> tuple[str, ...]:

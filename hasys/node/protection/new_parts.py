@@ -48,14 +48,11 @@ def inspect(
     profile = inspection.inspect_units(
         application.units, node, paths, local, foreign, joins_group=True, siblings=siblings
     )
-    outside = [
-        _describe_owned(unit, owner, group)
-        for unit, owner in application.protected.items()
-        if group_ref(owner) not in layout
-    ]
+    linked = {unit: owner for unit, owner in application.protected.items() if group_ref(owner) not in layout}
+    outside = [_describe_owned(unit, owner, group) for unit, owner in linked.items()]
     obstacles = (*application.obstacles, *(line for line in profile.findings.obstacles if _applies(line, own)))
     warnings = (*outside, *application.warnings, *(line for line in profile.findings.warnings if _applies(line, own)))
-    return replace(profile, findings=Findings(obstacles, warnings))
+    return replace(profile, findings=Findings(obstacles, warnings), linked_units=tuple(linked))
 
 
 def _applies(finding: str, own_paths: Collection[str]) -> bool:

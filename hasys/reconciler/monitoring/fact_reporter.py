@@ -16,6 +16,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds import resource_kind
+from hasys.api.schema.linked_units import get_linked_units
 from hasys.comparison.collector import Collector, GroupRequest, GroupResult
 from hasys.comparison.coverage import GroupState
 from hasys.comparison.local_servers import MANAGED_DATABASE
@@ -172,6 +173,11 @@ class FactReporter:
             local_units=(
                 *group.spec.local_units,
                 *(unit for unit, other in unit_groups.items() if self._find_anchor(other) == anchor),
+            ),
+            linked_units=tuple(
+                MANAGED_DATABASE if unit.startswith("postgresql") and unit not in unit_groups else unit
+                for unit in get_linked_units(group)
+                if unit not in group.spec.local_units
             ),
             unit_groups=unit_groups,
             job_cgroups=(f"system.slice/{slice_name(name)}",),

@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from hasys.api.schema import differences
+from hasys.api.server import difference_updates
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
+from hasys.model.cluster_level import APPLICATIONS
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.monitoring.fact_reporter import FactReporter
@@ -44,10 +47,10 @@ class Leader:
         return api.ExchangeFactsResponse(groups=groups, digest_key=b"key")
 
 
-def make_reporter(root: Path, leader: Leader, *objects: pb.Object) -> FactReporter:
+def make_reporter(root: Path, leader: Leader, *objects: pb.Object, node: str = "n1") -> FactReporter:
     cache = ObjectCache()
     cache.apply(WatchBatch([(obj, False) for obj in objects], synced=True))
-    return FactReporter("n1", cache, Collector(Machine(str(root)), ()), leader.exchange, "groups")
+    return FactReporter(node, cache, Collector(Machine(str(root)), ()), leader.exchange, "groups")
 
 
 @pytest.mark.parametrize("objects", [(group(), vip()), (group("web", "n1"), UNIT), (group("web", "n2", "n3"), UNIT)])
@@ -83,3 +86,21 @@ async def test_new_leader_gets_the_facts_at_once(tmp_path: Path) -> None:
     leader = Leader(api.GroupKeys(group="web", resend=True))
     await make_reporter(tmp_path, leader, group(), UNIT).report()
     assert len(leader.reports) == 2
+
+
+@pytest.mark.parametrize(("owner", "skipped", "count"), [("db", [], 1), ("db", ["db.service"], 0), ("web", [], 0)])
+async def test_linked_unit_is_breaking_until_merged_or_skipped(
+    tmp_path: Path, owner: str, skipped: list[str], count: int
+) -> None:
+    web, reports = group("web", "n1", "n2"), {}
+    web.group.metadata.labels["linked-units"], web.group.status.assignment.node = "db.service", "n1"
+    web.group.spec.local_units.extend(skipped)
+    database = pb.Object(systemd_unit={"metadata": {"name": "db", "group": owner}, "spec": {"unit": "db.service"}})
+    cluster = pb.Object(cluster={"metadata": {"name": "office"}, "status": {"level": APPLICATIONS}})
+    for node in ("n1", "n2"):
+        leader = Leader()
+        await make_reporter(tmp_path, leader, cluster, web, group("db", "n1", "n2"), UNIT, database, node=node).report()
+        reports[node] = next(report for report in leader.reports if report.group == "web")
+    difference_updates.update_differences(web.group, reports)
+    messages = [item.message for item in differences.evaluate(web.group) if item.needs_attention]
+    assert ["'hasys protect --group web --merge db'" in message for message in messages] == [True] * count

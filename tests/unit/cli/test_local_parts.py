@@ -20,3 +20,10 @@ def test_paths_and_units_are_recorded_if_supported(
     manifest = local_parts.with_local_parts(MANIFEST, ["/data/a", "php", "/etc/cron.d/shop"])
     spec = load([("manifest", manifest)]).objects[0].group.spec
     assert [*spec.local_paths, *spec.local_units] == expected
+
+
+def test_linked_units_are_recorded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_parts, "run_with_client", lambda _: SimpleNamespace(level=APPLICATIONS))
+    units = ["mariadb.service", "php8.2-fpm.service", "redis-server@sessions.service"]
+    group = load([("manifest", local_parts.with_local_parts(MANIFEST, [], units))]).objects[0].group
+    assert group.metadata.labels["linked-units"].split() == units

@@ -122,3 +122,11 @@ def test_standby_counts_only_once_it_has_the_new_directory(notes: object, is_mem
     reports = objects[Ref("ReplicatedDirectory", "web", "web-data")].replicated_directory.status.copies
     reports["n2"].CopyFrom(pb.CopyStatus(directory={"notes": notes}))
     assert find_wrongly_in_sync(objects, "web") == (["n2"] if is_wrong else [])
+
+
+def test_merge_keeps_only_the_linked_units_that_are_still_outside() -> None:
+    before = group("web") | group("php")
+    before[group_ref("php")].group.metadata.labels["linked-units"] = "db.service web.service"
+    editor = GroupEditor(before, "web")
+    editor.merge("php")
+    assert editor.finish({})[group_ref("web")].group.metadata.labels == {"linked-units": "db.service"}

@@ -140,6 +140,7 @@ def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServicePr
         profile, group, node, has_address=editor.has_address, both_may_write=both_may_write
     )
     editor.add(workflow.load_manifest(manifest).objects)
+    editor.link(profile.linked_units)
     for path in request.paths:
         editor.include(path)
     remove_local_paths(editor.spec, request.paths)

@@ -160,7 +160,8 @@ def _plan_module(
 
 
 def _complete_manifest(manifest: str, request: Request) -> str:
-    return with_local_parts(with_display_name(manifest, request.display_name), request.skipped)
+    named = with_display_name(manifest, request.display_name)
+    return with_local_parts(named, request.skipped, request.profile.linked_units)
 
 
 def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence[pb.Object]) -> Standbys:

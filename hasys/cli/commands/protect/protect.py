@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -225,7 +226,8 @@ def _inspect(
     local_node, claims = local_node_name(), run_with_client(workflow.read_claims)
     found = selection.find_units(units, group, skipped, claims, report, force=force, is_alone=is_alone)
     selected = run_with_client(lambda cluster: workflow.select_nodes(cluster, local_node, nodes))
-    profile = inspection.inspect_units(found, local_node, added, _only_paths(skipped), claims.paths)
+    profile = inspection.inspect_units(found.units, local_node, added, _only_paths(skipped), claims.paths)
+    profile = replace(profile, linked_units=tuple(found.protected))
     if profile.parts:
         profile = with_directory_obstacles(profile, selected[1:])
     return profile, selected

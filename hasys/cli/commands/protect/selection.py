@@ -64,7 +64,7 @@ def find_units(
     *,
     force: bool,
     is_alone: bool = False,
-) -> Sequence[inspection.FoundUnit]:
+) -> discovery.Application:
     """Return the named units and the rest of their application, in start order. Raises :class:`Refused`."""
     named = {status["Id"]: status for name in names for status in offers.resolve(name) or [_resolve(name, group)]}
     is_supported, left_out = claims.level >= cluster_level.APPLICATIONS, find_skipped_units(skipped)
@@ -88,7 +88,7 @@ def find_units(
         report.obstacles += obstacles
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
-    return application.units
+    return application
 
 
 def _describe_other_groups(application: discovery.Application, new_group: str) -> Iterator[str]:

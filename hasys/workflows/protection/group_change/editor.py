@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import count
 
 from hasys.api.schema.kinds import RESOURCES, Ref, metadata, ref_of, unwrap_resource
+from hasys.api.schema.linked_units import get_linked_units, update_linked_units
 from hasys.api.schema.local_paths import add_local_paths, add_local_units, remove_local_units
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.compose import LAYER_PATH
@@ -55,6 +56,10 @@ class GroupEditor:
             raise part_skipped_error(self._group, "--path" if is_path else "--unit", name)
         (add_local_paths if is_path else add_local_units)(self.spec, [name])
 
+    def link(self, units: Iterable[str]) -> None:
+        """Report these units of other groups until they are merged or ignored."""
+        update_linked_units(self.layout[group_ref(self._group)].group, units)
+
     def add(self, objects: Iterable[pb.Object]) -> None:
         """Add the members of a proposed group, except the paths that are already replicated."""
         proposed = layouts.layout_of(objects)
@@ -80,6 +85,7 @@ class GroupEditor:
                 getattr(jobs, field)[:] = list(dict.fromkeys((*getattr(jobs, field), *getattr(inherited, field))))
         add_local_paths(ours, theirs.local_paths)
         add_local_units(ours, theirs.local_units)
+        self.link(get_linked_units(moved[group_ref(other)].group))
         ours.needs.extend(name for name in theirs.needs if name not in (self._group, *ours.needs))
         self.layout = layouts.without(self.layout, moved)
         watchers = [ref for ref, obj in self.layout.items() if obj.monitor.spec.group.name == self._group]
@@ -161,6 +167,7 @@ class GroupEditor:
         ):
             self.add_jobs(JobPlan())
         remove_local_units(self.spec, units)
+        update_linked_units(self.layout[group_ref(self._group)].group, removed=units)
         self._record_for_module()
         return self.layout
 

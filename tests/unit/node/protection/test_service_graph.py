@@ -167,5 +167,5 @@ def test_link_to_another_group_is_a_warning_with_the_merge_command(monkeypatch: 
     monkeypatch.setattr("hasys.node.protection.generated.offers.resolve", lambda name: [UnitStatus({"Id": name})])
     monkeypatch.setattr("hasys.node.protection.discovery.discover", lambda *_, **__: application)
     monkeypatch.setattr(selection, "_survey_machine", lambda: None)
-    assert selection.find_units(["nginx"], "web", (), claims, report, force=False) == application.units
+    assert selection.find_units(["nginx"], "web", (), claims, report, force=False).protected == claims.units
     assert has_message(report.warnings[0], "protect.linked_to_group", command="hasys protect --group db --merge web")
