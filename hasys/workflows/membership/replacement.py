@@ -325,7 +325,16 @@ async def _execute_preparations(
                 )
             ) from None
     for plan in plans:
-        await forget_proofs(client, plan.group, node)
+        if not await forget_proofs(client, plan.group, node):
+            on_warning(
+                msg(
+                    "member_workflow.proof_outdated",
+                    "warning: the proof of {group} on {node} is that of the former machine; once {node} is in sync, "
+                    "run 'hasys drill {group} --on {node}'",
+                    group=plan.group,
+                    node=node,
+                )
+            )
         if plan.steps:
             on_progress(
                 msg(

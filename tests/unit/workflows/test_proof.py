@@ -48,3 +48,13 @@ def test_results_do_not_outlive_their_machine(node: str, count: int) -> None:
     fresh = pb.Object(monitor={"metadata": MONITOR.metadata, "spec": MONITOR.spec})
     assert cluster.delete.await_count == count
     assert [call.args for call in cluster.apply.await_args_list] == [([fresh],)] * count
+
+
+@pytest.mark.parametrize(("failed", "is_kept"), [("n3", True), ("n2", False), ("removed", False)])
+def test_failure_of_another_node_outlives_a_replacement(failed: str, is_kept: bool) -> None:
+    obj = pb.Object(monitor=MONITOR)
+    obj.monitor.status.proof.results[failed].outcome, obj.monitor.status.proof.results[failed].node = "Failed", failed
+    group = pb.Group(spec={"nodes": [{"name": name} for name in ("n1", "n2", "n3")]})
+    cluster = AsyncMock(**{"list.return_value.objects": [obj], "get.return_value.group": group})
+    is_forgotten = asyncio.run(proof.forget_proofs(cluster, "shop", "n2"))
+    assert cluster.delete.called == is_forgotten == (not is_kept)
