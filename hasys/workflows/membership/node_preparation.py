@@ -56,11 +56,14 @@ class NodePreparation:
 
 def plan_preparation(objects: GroupObjects) -> NodePreparation:
     """Return the commands that the group's module and resources need on a new server."""
+    from hasys.resources.registry import implementation_of  # No other workflow needs to load the drivers.
+
     plan = NodePreparation(objects.name)
     _add_module_commands(plan, objects.group.spec.module)
     for resource in objects.resources:
-        plan.runs_programs |= isinstance(resource, pb.SystemdUnit | pb.PostgreSQL | pb.Application)
-        plan.has_jobs |= isinstance(resource, pb.ScheduledJobs)
+        required = implementation_of(resource).requirements(resource)
+        plan.runs_programs |= required.runs_programs
+        plan.has_jobs |= required.has_jobs
         if isinstance(resource, pb.SystemdUnit):
             unit = resource.spec.unit
             if unit != MANAGER_UNIT:  # hasys installs that unit itself.

@@ -137,10 +137,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "node/doctor/confined_services.py",
     ),
     # A failed installation of a module keeps a service that is still starting, and its program may be confined.
-    "Application": (
-        "workflows/installation/rollback.py", "node/doctor/confined_services.py",
-        "workflows/membership/node_preparation.py",
-    ),
+    "Application": ("workflows/installation/rollback.py", "node/doctor/confined_services.py"),
     "Database": ("workflows/installation/rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
@@ -158,7 +155,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/site_checklist.py", "node/doctor/",
     ),
     "NetbiosName": ("node/doctor/",),
-    "ScheduledJobs": ("workflows/protection/", "cli/commands/protect/", "workflows/membership/node_preparation.py"),
+    "ScheduledJobs": ("workflows/protection/", "cli/commands/protect/"),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
         "workflows/protection/group_change/checks.py",

@@ -136,3 +136,16 @@ def test_preparation_tolerates_answers_of_an_older_module_version(name: str) -> 
     plan = plan_preparation(objects)
     placeholders = [f"<{parameter.name}>" for parameter in builtin_modules()[name].parameters]
     assert not [command for command in (*plan.checks, *plan.steps) if any(p in command for p in placeholders)]
+
+
+@pytest.mark.parametrize(
+    ("resource", "runs_programs", "has_jobs"),
+    [
+        (pb.OcfResource(spec={"agent": "ocf:heartbeat:redis"}), True, False),
+        (pb.ScheduledJobs(), True, True),
+        (pb.Delay(), False, False),
+    ],
+)
+def test_preparation_covers_any_kind_with_programs(resource: Resource, runs_programs: bool, has_jobs: bool) -> None:
+    plan = plan_preparation(shop(resource))
+    assert (plan.runs_programs, plan.has_jobs) == (runs_programs, has_jobs)
