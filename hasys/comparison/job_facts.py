@@ -34,6 +34,7 @@ class JobFacts:
         self._machine, self._packages = examiner.machine, examiner.packages
         self._jobs = [job for job in list_jobs(self._machine, requirements.jobs) if job.is_scheduled]
         self._own = [job for job in self._jobs if self._is_gated(job) or job.is_among(requirements.jobs)]
+        self._runs_jobs = requirements.has_jobs and (bool(self._own) or not requirements.only_ignores_jobs)
         self._outside = [
             job
             for job in self._jobs
@@ -52,8 +53,8 @@ class JobFacts:
         """Add the other jobs that use the group. ``users`` collects the users of its services across passes."""
         requirements = self._requirements
         scope = JobScope((*requirements.units, *requirements.replicating_users), (), requirements.managed_paths)
-        # Without the resource, each node's packages keep their jobs, as in a group that a manifest created.
-        jobs = [job for job in self._outside if requirements.has_jobs or not package_of(self._packages, job)]
+        # Unless the group runs jobs, each node's packages keep their jobs, as in a group that a manifest created.
+        jobs = [job for job in self._outside if self._runs_jobs or not package_of(self._packages, job)]
         if any(job.user != "root" for job in jobs):
             users.update(self._list_service_users(discovery))
             scope = replace(scope, users=(*users, *requirements.replicating_users))
@@ -66,7 +67,7 @@ class JobFacts:
         name = key.partition(":")[2]
         if key.startswith(UNPROTECTED_KEY):
             # The name of the node makes this a difference even if every node has the job.
-            attributes = {"node": node, **({"group_has_jobs": "yes"} if self._requirements.has_jobs else {})}
+            attributes = {"node": node, **({"group_has_jobs": "yes"} if self._runs_jobs else {})}
             return Fact(attributes if any(job.name == name for job in self._outside) else {})
         if not key.startswith(JOB_KEY):
             return None

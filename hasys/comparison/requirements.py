@@ -60,6 +60,8 @@ class Requirements:
     ignored_jobs: tuple[str, ...] = ()
     has_jobs: bool = False
     """Whether the group has the resource that opens its gate."""
+    only_ignores_jobs: bool = False
+    """Whether that resource names ignored jobs and no others."""
 
     def __add__(self, other: Requirements) -> Requirements:
         pairs = {field.name: (getattr(self, field.name), getattr(other, field.name)) for field in fields(self)}

@@ -23,6 +23,10 @@ SCHEDULED_JOBS = Implementation(
         factory.services[OPEN_JOB_FILES](context.instance.group),
     ),
     requirements=lambda resource: Requirements(
-        jobs=(*resource.spec.timers, *resource.spec.files), ignored_jobs=tuple(resource.spec.ignored), has_jobs=True
+        jobs=(*resource.spec.timers, *resource.spec.files),
+        ignored_jobs=tuple(resource.spec.ignored),
+        has_jobs=True,
+        only_ignores_jobs=bool(resource.spec.ignored)
+        and not (resource.spec.timers or resource.spec.files or resource.spec.crontabs),
     ),
 )

@@ -21,6 +21,7 @@ from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.job_files import JobFiles
+from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.jobs import build_resource
@@ -303,6 +304,10 @@ def breaking_keys(n1: Server, n2: Server, jobs: tuple[str, ...], ignored: tuple[
     requirements = Requirements(
         SHOP.units, managed_paths=SHOP.directories, jobs=jobs, ignored_jobs=ignored, has_jobs=True
     )
+    return compare(n1, n2, requirements)
+
+
+def compare(n1: Server, n2: Server, requirements: Requirements) -> set[str]:
     keys, facts = set[str](), {}
     for server in (n1, n2, n1):
         state = GroupState(uid="shop", node=server.root.name, epoch=1, is_running=False)
@@ -387,3 +392,12 @@ def test_advice_for_a_disk_gives_the_jobs_back_before_the_group_is_deleted() -> 
     jobs = build_resource("shop", [], JobPlan((Job("x.timer"), Job("/etc/crontab:123abc"))))
     with pytest.raises(Refused, match=r"unprotect shop --unit=x\.timer --path=/etc/crontab --yes\n  hasys delete"):
         describe_group(group, [pb.Object(shared_disk={"metadata": {"name": "disk"}}), jobs])
+
+
+@pytest.mark.parametrize("crontabs", [[], ["/etc/crontab"]])
+def test_skipping_a_job_does_not_make_the_others_breaking(n1: Server, n2: Server, crontabs: list[str]) -> None:
+    for server in (n1, n2):
+        server.write("/etc/cron.weekly/new", "#!/bin/sh\ndu /var/www\n")
+    resource = pb.ScheduledJobs(spec={"ignored": ["x.timer"], "crontabs": crontabs})
+    requirements = Requirements(SHOP.units, managed_paths=SHOP.directories) + SCHEDULED_JOBS.requirements(resource)
+    assert compare(n1, n2, requirements) == ({"unprotected-job:/etc/cron.weekly/new"} if crontabs else set())
