@@ -17,6 +17,7 @@ from hasys.cli.commands.protect import data_origin, flow, jobs, proposal, select
 from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import concat, msg
+from hasys.model.compose import LAYER_PATH
 from hasys.model.errors import Refused
 from hasys.model.group_change import PathCheck
 from hasys.model.scheduled_jobs import JobPlan
@@ -145,6 +146,16 @@ def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServicePr
         editor.include(path)
     remove_local_paths(editor.spec, request.paths)
     for name in request.skipped:
+        if LAYER_PATH.match(name) and not any(part.runs_in for part in profile.parts):
+            raise Refused(
+                msg(
+                    "group_change.skips_layer",
+                    "{name} can be skipped only when its project is added; find its key with 'hasys diff {group}', "
+                    "and run 'hasys diff {group} --accept KEY'",
+                    name=name,
+                    group=group,
+                )
+            )
         editor.ignore(name)
     if job_plan.taken or job_plan.ignored:
         editor.add_jobs(job_plan)
