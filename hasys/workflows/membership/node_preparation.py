@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.kinds import resource_kind
 from hasys.model.coded_messages import msg, transform_keeping_codes
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.modules import templates
@@ -19,10 +20,11 @@ from hasys.util.install_hints import placeholder
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
 from hasys.workflows.installation.preflight import supports_new_features
+from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.membership.group_nodes import GroupObjects
 from hasys.workflows.node_calls import CallError, reachable_servers
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.jobs import copy_jobs
+from hasys.workflows.protection.jobs import copy_jobs, is_job_resource
 from hasys.workflows.protection.manager_protection import find_manager_group
 from hasys.workflows.protection.node_selection import check_server_requirements
 from hasys.workflows.protection.preparation import can_prepare, describe_plan
@@ -56,14 +58,12 @@ class NodePreparation:
 
 def plan_preparation(objects: GroupObjects) -> NodePreparation:
     """Return the commands that the group's module and resources need on a new server."""
-    from hasys.resources.registry import implementation_of  # No other workflow needs to load the drivers.
-
     plan = NodePreparation(objects.name)
     _add_module_commands(plan, objects.group.spec.module)
     for resource in objects.resources:
-        required = implementation_of(resource).requirements(resource)
-        plan.runs_programs |= required.runs_programs
-        plan.has_jobs |= required.has_jobs
+        kind = resource_kind(resource)  # Its requirements come with its driver, which Windows cannot import.
+        plan.has_jobs |= is_job_resource(resource)
+        plan.runs_programs |= plan.has_jobs or kind.name in SERVICE_KINDS
         if isinstance(resource, pb.SystemdUnit):
             unit = resource.spec.unit
             if unit != MANAGER_UNIT:  # hasys installs that unit itself.

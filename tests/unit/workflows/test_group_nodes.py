@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 
 import pytest
 
@@ -142,10 +143,14 @@ def test_preparation_tolerates_answers_of_an_older_module_version(name: str) -> 
     ("resource", "runs_programs", "has_jobs"),
     [
         (pb.OcfResource(spec={"agent": "ocf:heartbeat:redis"}), True, False),
+        (pb.Database(), True, False),
         (pb.ScheduledJobs(), True, True),
         (pb.Delay(), False, False),
     ],
 )
-def test_preparation_covers_any_kind_with_programs(resource: Resource, runs_programs: bool, has_jobs: bool) -> None:
+def test_preparation_covers_services_and_jobs(
+    resource: Resource, runs_programs: bool, has_jobs: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "hasys.resources.registry", None)  # Windows cannot import the drivers.
     plan = plan_preparation(shop(resource))
     assert (plan.runs_programs, plan.has_jobs) == (runs_programs, has_jobs)
