@@ -17,14 +17,12 @@ from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
-from hasys.store.limits import MAX_OBJECT_BYTES
+from hasys.store.limits import MAX_RECORDS_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 CHECK_SECONDS = 1.0
-MAX_RECORDS_BYTES = MAX_OBJECT_BYTES // 2
-"""The records must leave room for the rest of the cluster's status."""
 
 
 class CommandTracker:

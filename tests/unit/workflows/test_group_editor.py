@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import random
+from unittest.mock import AsyncMock
+
 import pytest
 
 from hasys.api.schema.kinds import Ref
@@ -9,6 +13,7 @@ from hasys.cli.commands.protect import removal
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.protection.group_change import checks
 from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor
 from hasys.workflows.protection.group_change.layout import Layout, group_ref
@@ -130,3 +135,21 @@ def test_merge_keeps_only_the_linked_units_that_are_still_outside() -> None:
     editor = GroupEditor(before, "web")
     editor.merge("php")
     assert editor.finish({})[group_ref("web")].group.metadata.labels == {"linked-units": "db.service"}
+
+
+def test_change_that_cannot_be_saved_is_refused_in_the_plan() -> None:
+    def check(file_count: int) -> None:
+        before = group("web") | layouts.layout_of(
+            pb.Object(
+                config_file={
+                    "metadata": {"name": f"f{n}", "group": "web"},
+                    "spec": {"content": random.Random(n).randbytes(30_000).hex()},
+                }
+            )
+            for n in range(file_count)
+        )
+        asyncio.run(checks.check_change(AsyncMock(), GroupChange("web", "n1", before, before)))
+
+    check(1)
+    with pytest.raises(Refused, match=pattern("group_change.too_large", group="web")):
+        check(2)

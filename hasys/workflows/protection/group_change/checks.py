@@ -16,6 +16,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.group_change import PathCheck
 from hasys.model.manager_protection import MANAGER_UNIT
+from hasys.store.limits import MAX_RECORDS_BYTES
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step, reachable_servers
 from hasys.workflows.protection.group_change import layout as layouts
@@ -26,6 +27,9 @@ from hasys.workflows.tracking import find_interrupted
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
+
+_MAX_LAYOUTS_BYTES = MAX_RECORDS_BYTES - 8 * 1024
+"""Leaves room for the rest of the saved change, and for files that grow while it runs."""
 
 
 async def fetch_changeable(cluster: Client, group: str, merged: Sequence[str] = ()) -> dict[Ref, pb.Object]:
@@ -108,6 +112,15 @@ async def check_reachable(cluster: Client, change: GroupChange) -> None:
 
 async def check_change(cluster: Client, change: GroupChange) -> None:
     """Raise :class:`Refused` if a node is missing, or if the cluster would reject the result."""
+    if len(layouts.encode(change.before)) + len(layouts.encode(change.after)) > _MAX_LAYOUTS_BYTES:
+        raise Refused(
+            msg(
+                "group_change.too_large",
+                "nothing was changed, because the objects of {group} are too large to save for an undo; change the "
+                "group with 'hasys apply', or delete its largest ConfigFile resources first",
+                group=change.group,
+            )
+        )
     if change.involves_nodes:
         await check_reachable(cluster, change)
     await _check_dependents(cluster, change)
