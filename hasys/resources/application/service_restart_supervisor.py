@@ -92,10 +92,14 @@ class SupervisedDriver(Driver):
         migrator: Migrator | None = None,
         *,
         is_worker: bool = False,
+        is_success_final: bool = False,
     ) -> None:
-        """Create the driver. A worker that exits with status 0 has not failed, and runs again after the backoff."""
+        """Create the driver. A worker that exits with status 0 has not failed, and runs again after the backoff.
+
+        With ``is_success_final``, any other service stays down after that status, as it may be a one-time task.
+        """
         super().__init__(context)
-        self._is_worker = is_worker
+        self._is_worker, self._is_success_final = is_worker, is_success_final
         self.migrator = migrator
         self._service = service
         self._service.on_change = self._update_condition_from_status
@@ -189,6 +193,9 @@ class SupervisedDriver(Driver):
             if explain_deferral(self, result):
                 running = await self._wait_if_deferred(result)
                 continue
+            if self._is_success_final and result.code == 0 and result.may_be_intended:
+                self.set_state(State.FAILED, result.cause, exit_code=0)
+                return
             ran_for = max(0.0, anyio.current_time() - self._service.started_at)
             delay = self._policy.record_failure(ran_for)
             output_tail = self._service.redact(output_files.tail(self._service.log_file))

@@ -62,6 +62,8 @@ def create_systemd_unit_driver(
     cgroup_root: Path,
     systemctl: Systemctl,
     last_node: str = "",
+    *,
+    is_success_final: bool = False,
 ) -> SupervisedDriver:
     """Return the driver for a SystemdUnit.
 
@@ -75,7 +77,7 @@ def create_systemd_unit_driver(
     has_moved = last_node not in ("", context.instance.node)
     service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
     is_worker = spec.on_start_failure == objects_pb2.Continue and spec.restart.retries == WORKER_RETRIES
-    return SupervisedDriver(context, service, spec.restart, is_worker=is_worker)
+    return SupervisedDriver(context, service, spec.restart, is_worker=is_worker, is_success_final=is_success_final)
 
 
 class SystemdService(Service):

@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.kinds.systemd_unit import WORKER_RETRIES
+from hasys.api.schema.kinds.systemd_unit import ON_FAILURE, RESTART_LABEL, WORKER_RETRIES
 from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.protection.unit_checks import choose_check
@@ -113,6 +113,8 @@ _Member = tuple[str, str, dict[str, Any]]
 def _metadata(profile: ServiceProfile, group: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:
     part = next((part for part in profile.parts if part.unit == spec.get("unit")), None)
     labels = {BOOT_UNITS_LABEL: " ".join(part.boot_units)} if part else {}
+    if part and spec.get("onStartFailure") == "Continue" and part.restart not in ("always", "on-success", "no"):
+        labels[RESTART_LABEL] = ON_FAILURE
     return {"name": name, "group": group, **({"labels": labels} if labels else {})}
 
 

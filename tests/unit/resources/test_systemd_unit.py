@@ -129,8 +129,8 @@ class UnitHarness:
         helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
         paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
         unit_spec = pb.SystemdUnitSpec(unit=UNIT, **({"restart": pb.Restart(retries=1)} | spec))  # type: ignore[arg-type]
-        self.create_driver = lambda last_node="": create_systemd_unit_driver(
-            context, unit_spec, paths, self.systemd.cgroups, self.systemd, last_node
+        self.create_driver = lambda last_node="", **options: create_systemd_unit_driver(
+            context, unit_spec, paths, self.systemd.cgroups, self.systemd, last_node, **options
         )
         self.driver = self.create_driver()
 
@@ -464,3 +464,16 @@ async def test_only_failed_runs_use_up_the_retries_of_a_worker(
     with anyio.move_on_after(120 * 300 - 1):
         await harness.driver.run()
     assert (harness.condition[0], harness.starts) == (state, starts)
+
+
+@pytest.mark.parametrize(
+    ("status", "result", "starts"), [("0", "success", 1), ("1", "exit-code", 2), ("0", "watchdog", 2)]
+)
+async def test_unit_that_restarts_on_failure_is_not_repeated(
+    tmp_path: Path, status: str, result: str, starts: int
+) -> None:
+    harness = UnitHarness(tmp_path, on_start_failure=pb.Continue)
+    harness.systemd.skips_start = True
+    harness.systemd.properties |= {"ExecMainStatus": status, "Result": result}
+    await harness.create_driver(is_success_final=True).run()
+    assert harness.starts == starts

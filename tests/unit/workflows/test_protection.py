@@ -187,6 +187,7 @@ def test_group_with_a_disk_is_refused_with_the_commands_to_run(disk: pb.Object, 
 def test_worker_is_repeated_only_if_systemd_would_repeat_it(setting: str, retries: int) -> None:
     parts = (UnitProfile("web.service"), UnitProfile("import.service", restart=setting))
     profile = ServiceProfile("web.service", Prerequisites("n1", "web.service"), parts=parts)
-    spec = load_manifest(render_manifest(profile, "g", ["n1"], None)).objects[-1].systemd_unit.spec
-    fill_defaults(spec)
+    unit = load_manifest(render_manifest(profile, "g", ["n1"], None)).objects[-1].systemd_unit
+    assert (unit.metadata.labels.get("restart") == "on-failure") == (setting == "on-failure")
+    fill_defaults(spec := unit.spec)
     assert (spec.unit, spec.on_start_failure, spec.restart.retries) == ("import.service", pb.Continue, retries)

@@ -10,6 +10,8 @@ from hasys.v1 import objects_pb2 as pb
 
 WORKER_RETRIES = 99
 """With this limit and ``onStartFailure: Continue``, a unit is a worker, which may exit successfully."""
+RESTART_LABEL, ON_FAILURE = "restart", "on-failure"
+"""A unit with this label is not restarted after it exits with status 0."""
 
 
 def _required_cluster_level(unit: pb.SystemdUnit) -> tuple[str, int] | None:
