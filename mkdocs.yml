@@ -301,8 +301,11 @@ nav:
           - development/decisions/0078-one-recovery-command.md
           - development/decisions/0079-certificate-renewal.md
           - development/decisions/0080-applications.md
+          - development/decisions/0081-scheduled-jobs.md
           - development/decisions/0082-unreplicated-data.md
           - development/decisions/0083-preparing-a-standby.md
+          - development/decisions/0084-proof-of-protection.md
+          - development/decisions/0085-generated-units.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
