@@ -4,8 +4,6 @@ from __future__ import annotations
 
 MAX_OBJECT_BYTES = 256 * 1024
 """Maximum size of one object."""
-MAX_RECORDS_BYTES = MAX_OBJECT_BYTES // 2
-"""Maximum size of the records of all unfinished commands. It leaves room for the rest of the cluster's status."""
 MAX_EVENT_BYTES = 8 * 1024
 """Maximum size of one event."""
 MAX_REPORTED_EVENT_BYTES = MAX_EVENT_BYTES // 2

@@ -16,8 +16,8 @@ from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.command_limits import MAX_RECORDS_BYTES
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
-from hasys.store.limits import MAX_RECORDS_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -13,10 +13,10 @@ from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.unfinished_commands import describe_record
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.command_limits import MAX_RECORDS_BYTES
 from hasys.model.errors import NotFound, Refused
 from hasys.model.group_change import PathCheck
 from hasys.model.manager_protection import MANAGER_UNIT
-from hasys.store.limits import MAX_RECORDS_BYTES
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step, reachable_servers
 from hasys.workflows.protection.group_change import layout as layouts
