@@ -58,13 +58,19 @@ def user(home: str, shell: str = "/usr/sbin/nologin") -> pwd.struct_passwd:
     [
         "/var/log/lastlog", "/var/cache/app/page", "/var/cache/app/pages/1", "/var/tmp/a", "/run/app/state",
         "/opt/crm/app.log.1.gz", "/opt/crm/nohup.out", "/opt/crm/error_log", "/opt/crm/app.pid", "/opt/crm/uploads/1",
-        "/opt/crm/__pycache__/a", "/opt/tomcat/work/Catalina/a.class", "/home/app/.cache/a", "/home/app/.bash_history",
+        "/opt/crm/__pycache__/a", "/home/app/.cache/a", "/home/app/.bash_history",
         "/var/lib/nginx/body/1", "/var/lib/sudo/ts/app", "/var/lib/logrotate/status", "/var/lib/systemd/timers/a",
         "/var/spool/exim4/db/retry", "/var/spool/postfix/maildrop/A", "/var/mail/admin", "/var/lib/hasys/a",
         "/data/skipped/a", "/var/lib/docker/overlay2/a/diff/b", "/etc/shadow",
     ],
 )  # fmt: skip
 def test_file_is_not_lasting_data(tree: Tree, path: str) -> None:
+    tree.create(path)
+    assert tree.settle(path) == []
+
+
+def test_page_that_tomcat_compiled_is_not_lasting_data(tree: Tree) -> None:
+    path = str(Path("/opt/tomcat", "work/Catalina/a.class"))
     tree.create(path)
     assert tree.settle(path) == []
 
