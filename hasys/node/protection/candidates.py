@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from hasys.model.machine_services import is_machine_unit
 from hasys.node.protection import processes
 from hasys.node.protection.generated import offers
-from hasys.node.protection.generated.running_programs import RC_LOCAL_UNIT
 from hasys.node.protection.programs import show_unit
 from hasys.util import systemd
 
@@ -24,13 +23,12 @@ class Candidate:
 def list_candidates() -> list[Candidate]:
     """Return the services of this machine that have processes. Those with a port come first."""
     offered = offers.list_offers().values()
-    replaced = {RC_LOCAL_UNIT, *(status["Id"] for offer in offered for status in offer.replaced)}
     candidates = [
         Candidate(offer.unit, offer.status["Description"], tuple(dict.fromkeys(map(str, offer.listeners))))
         for offer in offered
     ]
     for unit in systemd.list_active_services() if systemd.is_running() else ():
-        if unit in replaced or is_machine_unit(unit):
+        if is_machine_unit(unit):
             continue
         if pids := processes.list_unit_processes(status := show_unit(unit)):
             listeners = processes.find_listeners(processes.inspect_processes(pids).sockets)
