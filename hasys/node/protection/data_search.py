@@ -43,6 +43,8 @@ def add_found_data(
     replicated: Collection[str],
     skipped: Collection[str],
     siblings: Collection[str],
+    *,
+    only_reports: bool = False,
 ) -> list[str]:
     """Add the data that the selection lacks, and return a message for each directory on which the user must decide.
 
@@ -62,6 +64,8 @@ def add_found_data(
         (*selection.directories, *selection.files, *replicated),
         skipped,
     )
+    if only_reports:
+        found = FoundData(files=found.files, uncertain=(*found.directories, *found.uncertain))
     selection.data_directories.update(found.directories)
     selection.unreplicated.update(found.files)
     selection.simplify(skipped)

@@ -28,6 +28,8 @@ class Application:
     protected_links: Sequence[Link]
     warnings: Sequence[str]
     obstacles: Sequence[str]
+    omitted: Sequence[str] = ()
+    """The unprotected units that must move with these, but were left out because links were not followed."""
 
     @property
     def protected_servers(self) -> dict[str, list[str]]:
@@ -97,9 +99,8 @@ def discover(
     links = [link for link in survey.graph.links if link.kind is not LinkKind.OWN_ADDRESS or link.server not in groups]
     graph = ServiceGraph(survey.graph.services, links)
     is_lone = is_new_group and len(names) == 1 and not offer_of(named[0])
-    if is_lone and (graph.is_network_server(names[0]) or has_module_for_helpers(names[0])):
-        follows_links = False
-    reasons = graph.find_component(names, {*skipped, *groups} if follows_links else graph.services)
+    is_complete = is_lone and (graph.is_network_server(names[0]) or has_module_for_helpers(names[0]))
+    reasons = graph.find_component(names, {*skipped, *groups} if follows_links and not is_complete else graph.services)
     front = graph.find_front(list(reasons))
     units = [
         FoundUnit(
@@ -113,7 +114,10 @@ def discover(
         for unit, after in graph.find_start_order(reasons, front).items()
     ]
     outside = [(link.server if link.client in reasons else link.client, link) for link in graph.links_of(reasons)]
-    met = {unit: groups[unit] for unit, _ in outside if follows_links and unit in groups and unit not in skipped}
+    # A database that is protected alone is opened to the network, so its clients can use the virtual IP.
+    is_complete |= not follows_links and graph.services[front].engine is not None
+    needed = [] if is_complete else sorted({unit for unit, _ in outside}.difference(skipped))
+    met = {unit: groups[unit] for unit in needed if unit in groups}
     left = {unit: link for unit, link in reversed(outside) if unit not in met}
     warnings = [_describe_left(unit, link) for unit, link in sorted(left.items())]
     if not graph.services[front].engine:
@@ -139,7 +143,8 @@ def discover(
         and {link.client, link.server} <= reasons.keys()
         and (link.server != front or graph.services[front].engine)
     ]
-    return Application(units, met, [link for unit, link in outside if unit in met], warnings, obstacles)
+    omitted = [unit for unit in needed if unit not in met]
+    return Application(units, met, [link for unit, link in outside if unit in met], warnings, obstacles, omitted)
 
 
 def _find_groups(survey: Survey, protected: Mapping[str, str]) -> dict[str, str]:

@@ -146,12 +146,14 @@ def inspect_units(
     *,
     joins_group: bool = False,
     siblings: Collection[str] = (),
+    adds_found_data: bool = True,
 ) -> ServiceProfile:
     """Describe running units of this machine, which is the cluster's ``node``. They are given in start order.
 
     ``added`` and ``skipped`` are the user's corrections to the paths, and ``replicated`` has the directories of other
     groups. With ``joins_group``, even one unit is part of an application, and need not be open to the network.
-    ``siblings`` are the units that the group already has.
+    ``siblings`` are the units that the group already has. Without ``adds_found_data``, directories that no
+    configuration names are only reported.
     """
     packages, statuses = open_package_database(), [item.status for item in found]
     services = [
@@ -167,7 +169,7 @@ def inspect_units(
     users = _find_users(facts.uids)
     own_packages = {name for service in services for name in service.packages}
     selection = _select_paths(services, added, skipped, replicated, is_application=is_application)
-    undecided = add_found_data(selection, services, replicated, skipped, siblings)
+    undecided = add_found_data(selection, services, replicated, skipped, siblings, only_reports=not adds_found_data)
     warnings = [*_drop_unsuitable_directories(selection, replicated), *_describe_side_effects(statuses, selection)]
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]

@@ -53,7 +53,7 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
         return ModuleChoice("postgresql", {"cluster": cluster})
     if name == "haproxy":
         return ModuleChoice("haproxy")
-    if name in ("nginx", "apache2", "httpd"):
+    if is_web_server(unit):
         content = (path for path in profile.data_directories if not is_within(path, ("/var/lib", "/var/cache")))
         roots = {_WEB_ROOT if is_within(path, (_WEB_ROOT,)) else path for path in content}
         return (
@@ -69,6 +69,10 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
             )
         )
     return ModuleChoice(module, {"unit": unit}) if (module := _match(_MODULES, name)) else None
+
+
+def is_web_server(unit: str) -> bool:
+    return unit.removesuffix(".service") in ("nginx", "apache2", "httpd")
 
 
 def find_directories_outside(profile: ServiceProfile, choice: ModuleChoice) -> list[str]:

@@ -77,12 +77,17 @@ def test_paths_join_and_leave_with_the_right_data(images: Images) -> None:
 def test_groups_on_different_nodes_become_one_application(images: Images) -> None:
     with open_office(images, SHOP, second=SHOP) as office:
         office.sh("n1", "sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/*/50-server.cnf")
-        office.sh("n1", f"systemctl restart mariadb; {INSTALL_SITE}")
-        office.sh("n1", f"hasys module install mariadb --group db --set address={SECOND_ADDRESS}/24 --yes")
-        office.sh(
-            "n1",
-            "hasys protect php8.2-fpm --group php --skip nginx --skip mariadb --path /data/invoices --proof none --yes",
-        )
+        office.sh("n1", "systemctl restart mariadb")
+        # A script for version 0.3.0 protects the units one by one.
+        output = office.sh("n1", f"hasys protect nginx --group shop --address {VIP} --yes").output
+        advice = "hasys protect php8.2-fpm.service --group shop"
+        assert advice in output
+        assert not has_message(output, "protect.redundant")
+        office.sh("n1", f"hasys protect mariadb --group db --address {SECOND_ADDRESS} --yes")
+        office.sh("n1", f"hasys status shop | grep -F '{advice}' && {advice} --dry-run")
+        office.sh("n1", "hasys protect php8.2-fpm --group php --path /data/invoices --yes")
+        for group, module in (("shop", "website"), ("db", "mariadb")):
+            office["n1"].run(f"hasys get group {group} -o yaml | grep 'name: {module}'")
         assert "orders=1 uploads=1 invoices=1" in fetch(office, "/?add=1")
         move(office, "n2", "db")
         office.sh("n2", "mariadb -e 'insert into shop.orders values (2)'")

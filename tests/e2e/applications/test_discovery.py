@@ -98,7 +98,7 @@ def test_wrapped_and_socket_activated_units_survive_a_rollback_and_a_power_loss(
         assert states(office, "n1", LEDGER_UNITS) == before
         assert get("192.0.2.11/add") == "visits=1"
 
-        office.sh("n1", f"rm /run/refuse; hasys protect postgresql --group ledger --address {VIP} --yes --proof none")
+        office.sh("n1", f"rm /run/refuse; hasys protect postgresql --group ledger --address {VIP} --proof none", "y")
         office.wait_redundant("ledger")
         assert get(f"{VIP}/add") == "visits=2"
         office["n2"].run("test ! -e /var/lib/postgresql/15/main/postmaster.pid")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -39,6 +40,7 @@ from hasys.node.protection.module_choice import (
     choose_module,
     find_data_outside,
     find_directories_outside,
+    is_web_server,
 )
 from hasys.node.protection.programs import show_unit
 from hasys.workflows.protection import protect as workflow
@@ -141,8 +143,8 @@ def protect(
 
     Run this command on the server that has the data. It finds the services that belong with each UNIT, such as PHP and
     a local database, and their ports, users, configuration and data. Without UNIT, it proposes the applications of this
-    server. A lone service uses a module if one fits. Applying the proposal restarts the services once. If that fails,
-    they are returned to systemd.
+    server. With --yes or --dry-run, a single UNIT is protected alone. A lone service uses a module if one fits.
+    Applying the proposal restarts the services once. If that fails, they are returned to systemd.
 
     This is the recommended way to protect a service. 'hasys unprotect' undoes it. See 'hasys docs protect-a-service'.
     """
@@ -175,14 +177,18 @@ def protect(
         _require_paths(added, skipped)
         unit, added, added_jobs = jobs.separate_added_jobs(unit, added)
         skipped, skipped_jobs = jobs.split_jobs(skipped)
+        is_alone = bool(settings) or selection.is_scripted_service(unit, asks=not (yes or dry_run))
+        allows_module = not (no_module or added or _only_paths(skipped))
         if not unit:
             application = selection.choose_application(skipped, may_ask=output != "json")
             unit, group = application.units, group or application.name
         name = group or service_manifest.default_group_name(unit[0])
-        profile, selected = _inspect(unit, name, nodes, added, skipped, report, force=force, is_alone=bool(settings))
+        profile, selected = _inspect(
+            unit, name, nodes, added, skipped, report, force=force, is_alone=is_alone, allows_module=allows_module
+        )
         report.units = {part.unit: part.reason for part in profile.parts}
         report.unit, report.ports = profile.unit, list(dict.fromkeys(map(str, profile.listeners)))
-        choice = None if no_module or profile.parts or added or _only_paths(skipped) else choose_module(profile)
+        choice = choose_module(profile) if allows_module and not profile.parts else None
         if settings and choice is None:
             raise click.UsageError(msg("protect.set_without_module", "--set applies only if a module is used"))
         proposal.print_service(profile)
@@ -205,7 +211,7 @@ def protect(
             skipped_jobs=skipped_jobs,
             proof=proof_settings,
         )
-        if choice is not None and (values := _resolve_module_values(request, choice, settings)) is not None:
+        if choice and (values := _resolve_module_values(request, choice, settings, is_alone=is_alone)) is not None:
             flow.protect_with_module(request, builtin_modules()[choice.name], values)
         else:
             flow.protect_without_module(request)
@@ -221,13 +227,18 @@ def _inspect(
     *,
     force: bool,
     is_alone: bool,
+    allows_module: bool,
 ) -> tuple[ServiceProfile, list[str]]:
     """Return the profile of an application or service that is not protected yet, and the nodes of its group."""
     local_node, claims = local_node_name(), run_with_client(workflow.read_claims)
     found = selection.find_units(units, group, skipped, claims, report, force=force, is_alone=is_alone)
     selected = run_with_client(lambda cluster: workflow.select_nodes(cluster, local_node, nodes))
-    profile = inspection.inspect_units(found.units, local_node, added, _only_paths(skipped), claims.paths)
-    profile = replace(profile, linked_units=tuple(found.protected))
+    # A second data directory would cost a web server its module.
+    keeps_module = is_alone and allows_module and all(map(is_web_server, found.names))
+    profile = inspection.inspect_units(
+        found.units, local_node, added, _only_paths(skipped), claims.paths, adds_found_data=not keeps_module
+    )
+    profile = replace(profile, linked_units=(*found.protected, *found.omitted))
     if profile.parts:
         profile = with_directory_obstacles(profile, selected[1:])
     return profile, selected
@@ -237,7 +248,9 @@ def _only_paths(skipped: Sequence[str]) -> list[str]:
     return [word for word in skipped if word.startswith("/")]
 
 
-def _resolve_module_values(request: Request, choice: ModuleChoice, settings: Sequence[str]) -> dict[str, str] | None:
+def _resolve_module_values(
+    request: Request, choice: ModuleChoice, settings: Sequence[str], *, is_alone: bool
+) -> dict[str, str] | None:
     """Return the parameters of the module, or None if the module would leave some of the service's data behind."""
     definition = builtin_modules()[choice.name]
     given = parameters.parse_set_arguments(settings, definition)
@@ -254,14 +267,19 @@ def _resolve_module_values(request: Request, choice: ModuleChoice, settings: Seq
                 path=path,
             )
         )
-    if (
-        left
-        and choice.name == "website"
-        and not settings
-        and run_with_client(workflow.read_claims).level >= cluster_level.APPLICATIONS
-    ):
+    can_add = bool(left) and run_with_client(workflow.read_claims).level >= cluster_level.APPLICATIONS
+    if can_add and choice.name == "website" and not is_alone:
         return None
     if not outside or (settings and request.force):
+        if can_add:
+            options = (word for path in left for word in ("--path", path))
+            request.report.warn(
+                msg(
+                    "protect.add_directories",
+                    "to replicate these directories too, use --no-module, or add them afterwards:\n  {command}",
+                    command=shlex.join(["hasys", "protect", "--group", request.group, *options]),
+                )
+            )
         return values
     if settings:
         raise Refused(msg("protect.move_data", "move that file to {path}, or omit --set", path=values["folder"]))

@@ -55,6 +55,15 @@ def find_skipped_units(skipped: Sequence[str]) -> set[str]:
     return {*(status["Id"] for status in statuses), *parts}
 
 
+def is_scripted_service(names: Sequence[str], *, asks: bool) -> bool:
+    """Return whether one service is named and nobody confirms the plan.
+
+    Scripts protect the services of a stack one by one, and rely on each getting its own group and module. A terminal
+    alone does not rule out a script, which inherits that of its user.
+    """
+    return len(names) == 1 and not (asks and proposal.can_prompt()) and not offers.resolve(names[0])
+
+
 def find_units(
     names: Sequence[str],
     group: str,
@@ -82,13 +91,29 @@ def find_units(
         follows_links=is_supported and not is_alone,
     )
     obstacles = application.obstacles
-    for line in (*application.warnings, *_describe_other_groups(application, group), *(obstacles if force else ())):
+    advice = (
+        *(_describe_omitted(application, group) if is_supported else ()),
+        *_describe_other_groups(application, group),
+    )
+    for line in (*application.warnings, *advice, *(obstacles if force else ())):
         report.warn(line)
     if obstacles and not force:
         report.obstacles += obstacles
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
     return application
+
+
+def _describe_omitted(application: discovery.Application, group: str) -> Iterator[str]:
+    if application.omitted:
+        yield msg(
+            "protect.units_omitted",
+            "only {unit} is protected, so the group will not be redundant. For the whole application, also name "
+            "{names}, or add the rest afterwards:\n  {command}",
+            unit=", ".join(application.names),
+            names=", ".join(application.omitted),
+            command=shlex.join(["hasys", "protect", *application.omitted, "--group", group]),
+        )
 
 
 def _describe_other_groups(application: discovery.Application, new_group: str) -> Iterator[str]:

@@ -40,6 +40,7 @@ def find(
     skipped: tuple[str, ...] = (),
     protected: dict[str, str] | None = None,
     stopped: tuple[str, ...] = (),
+    follows_links: bool = True,
 ) -> Application:
     """Discover the application of the first service."""
     running = {
@@ -47,7 +48,14 @@ def find(
         for item in services
     }
     survey = Survey(running, graph(*services), stopped)
-    return discover([running[services[0].unit].status], skipped, protected or {}, survey, is_new_group=True)
+    return discover(
+        [running[services[0].unit].status],
+        skipped,
+        protected or {},
+        survey,
+        is_new_group=True,
+        follows_links=follows_links,
+    )
 
 
 NGINX = service("nginx", "fastcgi_pass unix:/run/fpm.sock;", public=80)
@@ -130,6 +138,32 @@ def test_search_ends_at_skipped_and_protected_units() -> None:
     assert has_message(skipped.warnings[0], "protect.server_left", unit="mariadbd")
     assert protected.protected == {"mariadbd": "db"}
     assert protected.protected_servers["php-fpm"] == ["mariadbd"]
+
+
+@pytest.mark.parametrize(
+    ("names", "asks", "has_terminal", "expected"),
+    [
+        ("nginx", False, True, True),
+        ("nginx", True, False, True),
+        ("nginx", True, True, False),
+        ("nginx mariadb", False, False, False),
+        ("", False, False, False),
+        ("project", False, False, False),
+    ],
+)
+def test_only_one_unconfirmed_service_stays_alone(
+    monkeypatch: pytest.MonkeyPatch, names: str, asks: bool, has_terminal: bool, expected: bool
+) -> None:
+    monkeypatch.setattr("hasys.cli.commands.protect.proposal.can_prompt", lambda: has_terminal)
+    monkeypatch.setattr("hasys.node.protection.generated.offers.resolve", lambda name: [name] * (name == "project"))
+    assert selection.is_scripted_service(names.split(), asks=asks) is expected
+
+
+def test_service_that_stays_alone_knows_what_it_lacks() -> None:
+    php = find(PHP, NGINX, MARIADB, protected={"nginx": "web"}, follows_links=False)
+    assert (php.names, php.omitted, php.protected) == (["php-fpm"], ["mariadbd"], {"nginx": "web"})
+    assert not find(NGINX, PHP, skipped=("php-fpm",), follows_links=False).omitted
+    assert not find(MARIADB, PHP, follows_links=False).omitted
 
 
 def test_local_server_without_a_known_client_is_named() -> None:
