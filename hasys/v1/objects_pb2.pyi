@@ -5387,6 +5387,21 @@ class SystemdUnitSpec(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    class _OnSuccess:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _OnSuccessEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[SystemdUnitSpec._OnSuccess.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        Retry: SystemdUnitSpec._OnSuccess.ValueType  # 0
+        Repeat: SystemdUnitSpec._OnSuccess.ValueType  # 1
+        GiveUp: SystemdUnitSpec._OnSuccess.ValueType  # 2
+
+    class OnSuccess(_OnSuccess, metaclass=_OnSuccessEnumTypeWrapper): ...
+    Retry: SystemdUnitSpec.OnSuccess.ValueType  # 0
+    Repeat: SystemdUnitSpec.OnSuccess.ValueType  # 1
+    GiveUp: SystemdUnitSpec.OnSuccess.ValueType  # 2
+
     UNIT_FIELD_NUMBER: _builtins.int
     START_TIMEOUT_FIELD_NUMBER: _builtins.int
     STOP_TIMEOUT_FIELD_NUMBER: _builtins.int
@@ -5395,9 +5410,12 @@ class SystemdUnitSpec(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
     RUNS_IN_FIELD_NUMBER: _builtins.int
+    ON_SUCCESS_FIELD_NUMBER: _builtins.int
     unit: _builtins.str
     """The unit that runs the service itself, such as postgresql@15-main.service rather than postgresql.service."""
     on_start_failure: Global___OnFailure.ValueType
+    on_success: Global___SystemdUnitSpec.OnSuccess.ValueType
+    """What follows an exit with status 0. Retry treats it as a failure, Repeat starts the unit again without using up a retry, and GiveUp leaves it stopped. Absent means Retry."""
     @_builtins.property
     def start_timeout(self) -> _duration_pb2.Duration: ...
     @_builtins.property
@@ -5425,12 +5443,15 @@ class SystemdUnitSpec(_message.Message):
         after: _abc.Iterable[_builtins.str] | None = ...,
         on_start_failure: Global___OnFailure.ValueType = ...,
         runs_in: _abc.Iterable[_builtins.str] | None = ...,
+        on_success: Global___SystemdUnitSpec.OnSuccess.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["check_interval", b"check_interval", "restart", b"restart", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_on_success", b"_on_success", "check_interval", b"check_interval", "on_success", b"on_success", "restart", b"restart", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "check_interval", b"check_interval", "on_start_failure", b"on_start_failure", "restart", b"restart", "runs_in", b"runs_in", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout", "unit", b"unit"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_on_success", b"_on_success", "after", b"after", "check_interval", b"check_interval", "on_start_failure", b"on_start_failure", "on_success", b"on_success", "restart", b"restart", "runs_in", b"runs_in", "start_timeout", b"start_timeout", "stop_timeout", b"stop_timeout", "unit", b"unit"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__on_success: _TypeAlias = _typing.Literal["on_success"]  # noqa: Y015
+    _WhichOneofArgType__on_success: _TypeAlias = _typing.Literal["_on_success", b"_on_success"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__on_success) -> _WhichOneofReturnType__on_success | None: ...
 
 Global___SystemdUnitSpec: _TypeAlias = SystemdUnitSpec  # noqa: Y015
 

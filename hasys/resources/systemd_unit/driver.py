@@ -23,7 +23,6 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.kinds.systemd_unit import WORKER_RETRIES
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.unit_status import UnitStatus
@@ -62,8 +61,6 @@ def create_systemd_unit_driver(
     cgroup_root: Path,
     systemctl: Systemctl,
     last_node: str = "",
-    *,
-    is_success_final: bool = False,
 ) -> SupervisedDriver:
     """Return the driver for a SystemdUnit.
 
@@ -76,7 +73,7 @@ def create_systemd_unit_driver(
     paths = replace(paths, cgroup=CompositeCgroup(Path(cgroup_path), external))
     has_moved = last_node not in ("", context.instance.node)
     service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
-    is_worker = spec.on_start_failure == objects_pb2.Continue and spec.restart.retries == WORKER_RETRIES
+    is_worker, is_success_final = spec.on_success == spec.Repeat, spec.on_success == spec.GiveUp
     return SupervisedDriver(context, service, spec.restart, is_worker=is_worker, is_success_final=is_success_final)
 
 

@@ -22,11 +22,6 @@ async def _preflight_unit(resource: pb.SystemdUnit, context: PreflightContext) -
         return ""
 
 
-def _is_success_final(resource: pb.SystemdUnit) -> bool:
-    has_label = resource.metadata.labels.get(systemd_unit.RESTART_LABEL) == systemd_unit.ON_FAILURE
-    return has_label and resource.spec.on_start_failure == pb.Continue
-
-
 SYSTEMD_UNIT = Implementation(
     kind=systemd_unit.KIND,
     create_driver=lambda resource, context, factory: create_systemd_unit_driver(
@@ -36,18 +31,12 @@ SYSTEMD_UNIT = Implementation(
         factory.base.path.parent,
         factory.systemctl,
         resource.status.node,
-        is_success_final=_is_success_final(resource),
     ),
     preflight=_preflight_unit,
     requirements=lambda resource: Requirements(units=(resource.spec.unit,), cgroups=tuple(resource.spec.runs_in)),
     may_provide=True,
     drill_obstacle=explain_not_drillable,
     create_drill_driver=lambda resource, context, sandbox: create_systemd_unit_driver(
-        context,
-        resource.spec,
-        sandbox.paths,
-        find_mount(),
-        sandbox.systemctl,
-        is_success_final=_is_success_final(resource),
+        context, resource.spec, sandbox.paths, find_mount(), sandbox.systemctl
     ),
 )

@@ -9,7 +9,6 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.kinds.systemd_unit import ON_FAILURE, RESTART_LABEL, WORKER_RETRIES
 from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.protection.unit_checks import choose_check
@@ -20,6 +19,7 @@ STOP_MARGIN_SECONDS = 30
 """The time that the group's other resources get to stop after the service."""
 MAX_GROUP_STOP_SECONDS = 3600
 MAX_NAME_LENGTH = 63
+MAX_RETRIES = 99
 
 _ROUTE_REPLIES = """\
 address=$0 table=$1; shift
@@ -113,8 +113,6 @@ _Member = tuple[str, str, dict[str, Any]]
 def _metadata(profile: ServiceProfile, group: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:
     part = next((part for part in profile.parts if part.unit == spec.get("unit")), None)
     labels = {BOOT_UNITS_LABEL: " ".join(part.boot_units)} if part else {}
-    if part and spec.get("onStartFailure") == "Continue" and part.restart not in ("always", "on-success", "no"):
-        labels[RESTART_LABEL] = ON_FAILURE
     return {"name": name, "group": group, **({"labels": labels} if labels else {})}
 
 
@@ -148,7 +146,7 @@ def _application(
         is_needed = part.unit == profile.unit or any(part.unit in other.after for other in profile.parts)
         if not (is_needed or part.listeners or part.local_endpoint):
             # Many workers exit after some jobs, and one that fails must not take the whole site down.
-            spec |= {"onStartFailure": "Continue", "restart": _worker_restart(part)}
+            spec |= {"onStartFailure": "Continue", **_worker_restart(part)}
         yield "SystemdUnit", name, spec
         if check := choose_check(part, has_address=has_address, is_front=part.unit == profile.unit):
             yield "Monitor", _claim_name(f"{name}-answers", taken), check | _restart_action(name)
@@ -158,10 +156,10 @@ def _worker_restart(part: UnitProfile) -> dict[str, Any]:
     """Repeat a worker only if systemd would, because it may be a task that must run once."""
     restart: dict[str, Any] = {"backoff": f"{part.restart_seconds}s", "startTime": "0s"}
     if part.restart in ("always", "on-success"):
-        restart["retries"] = WORKER_RETRIES
-    elif part.restart == "no":
+        return {"restart": restart | {"retries": MAX_RETRIES}, "onSuccess": "Repeat"}
+    if part.restart == "no":
         restart["retries"] = 0
-    return restart
+    return {"restart": restart, "onSuccess": "GiveUp"}
 
 
 def _claim_name(wanted: str, taken: set[str]) -> str:

@@ -129,8 +129,8 @@ class UnitHarness:
         helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
         paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
         unit_spec = pb.SystemdUnitSpec(unit=UNIT, **({"restart": pb.Restart(retries=1)} | spec))  # type: ignore[arg-type]
-        self.create_driver = lambda last_node="", **options: create_systemd_unit_driver(
-            context, unit_spec, paths, self.systemd.cgroups, self.systemd, last_node, **options
+        self.create_driver = lambda last_node="": create_systemd_unit_driver(
+            context, unit_spec, paths, self.systemd.cgroups, self.systemd, last_node
         )
         self.driver = self.create_driver()
 
@@ -454,12 +454,15 @@ async def test_fence_covers_the_containers_of_a_unit(tmp_path: Path) -> None:
     assert CgroupTarget(f"{harness.systemd.cgroups}/compose_shop.slice") in harness.driver.fence_targets()
 
 
-@pytest.mark.parametrize(("status", "state", "starts"), [("0", State.RUNNING, 120), ("1", State.FAILED, 100)])
+@pytest.mark.parametrize(
+    ("on_success", "status", "state", "starts"),
+    [("Repeat", "0", State.RUNNING, 120), ("Repeat", "1", State.FAILED, 100), (None, "0", State.FAILED, 100)],
+)
 async def test_only_failed_runs_use_up_the_retries_of_a_worker(
-    tmp_path: Path, status: str, state: State, starts: int
+    tmp_path: Path, on_success: str | None, status: str, state: State, starts: int
 ) -> None:
     restart = pb.Restart(retries=99, backoff={"seconds": 300}, start_time={})
-    harness = UnitHarness(tmp_path, restart=restart, on_start_failure=pb.Continue)
+    harness = UnitHarness(tmp_path, restart=restart, on_start_failure=pb.Continue, on_success=on_success)
     harness.systemd.skips_start, harness.systemd.properties["ExecMainStatus"] = True, status
     with anyio.move_on_after(120 * 300 - 1):
         await harness.driver.run()
@@ -472,8 +475,8 @@ async def test_only_failed_runs_use_up_the_retries_of_a_worker(
 async def test_unit_that_restarts_on_failure_is_not_repeated(
     tmp_path: Path, status: str, result: str, starts: int
 ) -> None:
-    harness = UnitHarness(tmp_path, on_start_failure=pb.Continue)
+    harness = UnitHarness(tmp_path, on_start_failure=pb.Continue, on_success="GiveUp")
     harness.systemd.skips_start = True
     harness.systemd.properties |= {"ExecMainStatus": status, "Result": result}
-    await harness.create_driver(is_success_final=True).run()
+    await harness.driver.run()
     assert harness.starts == starts

@@ -188,6 +188,6 @@ def test_worker_is_repeated_only_if_systemd_would_repeat_it(setting: str, retrie
     parts = (UnitProfile("web.service"), UnitProfile("import.service", restart=setting))
     profile = ServiceProfile("web.service", Prerequisites("n1", "web.service"), parts=parts)
     unit = load_manifest(render_manifest(profile, "g", ["n1"], None)).objects[-1].systemd_unit
-    assert (unit.metadata.labels.get("restart") == "on-failure") == (setting == "on-failure")
+    assert unit.spec.on_success == (unit.spec.Repeat if retries == 99 else unit.spec.GiveUp)
     fill_defaults(spec := unit.spec)
     assert (spec.unit, spec.on_start_failure, spec.restart.retries) == ("import.service", pb.Continue, retries)

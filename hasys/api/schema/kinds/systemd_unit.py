@@ -8,15 +8,12 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
-WORKER_RETRIES = 99
-"""With this limit and ``onStartFailure: Continue``, a unit is a worker, which may exit successfully."""
-RESTART_LABEL, ON_FAILURE = "restart", "on-failure"
-"""A unit with this label is not restarted after it exits with status 0."""
-
 
 def _required_cluster_level(unit: pb.SystemdUnit) -> tuple[str, int] | None:
     if unit.spec.runs_in:
         return msg("feature.unit_runs_in", "a SystemdUnit with runsIn"), cluster_level.APPLICATIONS
+    if unit.spec.HasField("on_success"):
+        return msg("feature.unit_on_success", "a SystemdUnit with onSuccess"), cluster_level.APPLICATIONS
     return None
 
 
