@@ -418,6 +418,35 @@ def test_26_silent_corruption_is_detected_reported_and_repaired() -> None:
     assert "compared: it is the same" in world.log[-1]
 
 
+def test_verification_starts_again_after_a_broken_connection() -> None:
+    world = ScriptedWorld()
+    world.create("f")
+    world.run(60)
+    primary, generation = world.nodes["n1"].primary, world.store.copy_set.generation
+    primary.start_verification()
+    link = primary.peers["n2"].link
+    link.close("reset")
+    primary.on_disconnected("n2", link)
+    world.run(5)
+    assert world.store.copy_set.generation == generation
+    assert sum("compared: it is the same" in line for line in world.log) == 1
+
+
+def test_verification_covers_a_replica_whose_admission_the_primary_has_not_seen_yet() -> None:
+    world = ScriptedWorld()
+    world.nodes["n2"].crash()
+    world.create("f")
+    world.nodes["n2"].boot()
+    deadline = world.clock.now + 30
+    while "n2" not in world.members():
+        assert world.clock.step() < deadline
+    primary = world.nodes["n1"].primary
+    assert primary.peers["n2"].state == PeerState.READY
+    primary.start_verification()
+    world.run(5)
+    assert sum("compared: it is the same" in line for line in world.log) == 1
+
+
 def test_11_write_during_checkpoint_is_recorded_in_next_log_segment() -> None:
     assert _content_after_write_during_checkpoint() == "again"
     with MUTATIONS["a new log segment is opened before the sync"]():

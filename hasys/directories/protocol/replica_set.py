@@ -120,6 +120,8 @@ class ReplicaSet:
         """The reason why each replica was dropped, until it receives changes again."""
         self._mismatches: dict[str, dict[IntentRecord, None]] = {}
         """The mismatches that verifications have found, by node. Only a resync clears them; a checkpoint does not."""
+        self._unverified: set[str] = set()
+        """The replicas whose verification is requested and has not ended. The request outlasts a connection."""
 
     def begin(self) -> None:
         """Start the object IDs and the checkpoints, once this node has become the primary."""
@@ -209,6 +211,7 @@ class ReplicaSet:
     def _drop_out_of_sync_replica(self, peer: Peer, reason: str) -> None:
         """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
+        self._unverified.discard(peer.node)
         text = msg(
             "directory_replica.out_of_sync",
             "{en_replica} {node} {en_phrase}: {reason}",
@@ -370,6 +373,7 @@ class ReplicaSet:
         Returns False if nothing can be done until a message arrives or the next tick.
         """
         busy = False
+        self._start_verifiers()
         for peer in self.peers.values():
             if peer.state == PeerState.ASYNC and peer.async_sender is not None:
                 busy = bool(peer.async_sender.step(self.limits)) or busy
@@ -404,15 +408,20 @@ class ReplicaSet:
         peer.final_checkpoint = self.checkpoint(peer)
 
     def start_verification(self) -> None:
-        """Start a full comparison with every in-sync replica."""
+        """Start a full comparison with every in-sync replica, now or as soon as it is connected."""
+        self._unverified = set(self._in_sync_set.needed())
+        self._start_verifiers()
+
+    def _start_verifiers(self) -> None:
         for peer in self._pending.needed:
-            if peer.state == PeerState.IN_SYNC and peer.join is None:
+            if peer.node in self._unverified and peer.state == PeerState.IN_SYNC and peer.join is None:
                 send = partial(self._stream.send_to_receiver, peer)
                 peer.join = Verifier(self._replica.objects, send, self._stream.located, self.id_generator.max_id())
 
     def _finish_verification(self, peer: Peer, verifier: Verifier) -> None:
         """Report the result of a verification. A replica that differs is dropped once the mismatches are logged."""
         peer.join = None
+        self._unverified.discard(peer.node)
         verifier.close()
         if not verifier.mismatches:
             return self._on_event(
@@ -522,6 +531,7 @@ class ReplicaSet:
     def on_in_sync_set_changed(self) -> None:
         """Send the current in-sync set to the replicas, and update their states to match it."""
         record = self._in_sync_set.record
+        self._unverified.intersection_update(self._in_sync_set.needed())
         for node in record.members:
             self._last_contact.setdefault(node, self.now)
         for peer in list(self.peers.values()):
