@@ -318,10 +318,17 @@ class Environment:
         return first
 
     def wait_in_sync(self, *nodes: Node) -> None:
-        """Wait until the in-sync set consists of exactly these nodes, in their current incarnations."""
+        """Wait until the in-sync set consists of exactly these nodes, in their current incarnations.
+
+        The primary learns of a change after the store, so a running primary must have reported the set too.
+        """
 
         def is_expected_set() -> bool:
-            return dict(self.store.replica_set.members) == {node.name: node.state.life for node in nodes}
+            stored = self.store.replica_set
+            running = [node.state for node in nodes if node.is_alive]
+            reported = [state.copies for state in running if state.role == control_protocol.Role.WRITING]
+            expected = {node.name: node.state.life for node in nodes}
+            return all(copies is not None and dict(copies.members) == expected for copies in (stored, *reported))
 
         wait_until(is_expected_set, f"the set is {', '.join(node.name for node in nodes)}", *self.nodes)
 
