@@ -79,7 +79,7 @@ def main() -> None:
         for _ in range(options.runs):
             plain.append(customer.measure(ADDRESSES["n1"], lambda: office["n1"].run(crash)))
             office["n1"].run(f"systemctl start {UNITS}")
-        office.sh("n1", f"hasys protect nginx --group shop --address {VIP} --yes")
+        office.sh("n1", f"hasys protect {UNITS} --group shop --address {VIP} --yes")
         for _ in range(options.runs):
             office.wait_redundant("shop")
             active = office[customer.get(VIP).split()[0].removeprefix("host=")]
