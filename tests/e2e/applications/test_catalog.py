@@ -73,6 +73,25 @@ def assert_job_runs_once(office: Office, active: str, other: str, since: float) 
     assert job_times(office, other, "started", since) == []
 
 
+def schedules(office: Office) -> str:
+    """Return every job of n1, including those that came with the application's packages."""
+    directories = "/etc/cron* /etc/logrotate.d /var/spool/cron"
+    return (
+        office["n1"]
+        .run(
+            f"find {directories} -type f -printf '%p %u %g %m ' -execdir md5sum {{}} ';' | sort; "
+            "systemctl show --state=active -p Id,DropInPaths '*.timer' | sort"
+        )
+        .output
+    )
+
+
+def assert_standby_is_complete(office: Office, group: str) -> None:
+    """The status can be older than the last write, so compare the nodes now."""
+    report = json.loads(office["n1"].run(f"hasys diff {group} --json").output)
+    assert [item["message"] for item in report["differences"] if item["severity"] == "Breaking"] == []
+
+
 @pytest.mark.parametrize("kind", APPLICATIONS, ids=lambda kind: kind.__name__.lower())
 def test_application_survives_a_power_loss_and_is_given_back(images, kind):
     with open_office(images, kind.software) as office:
@@ -81,13 +100,16 @@ def test_application_survives_a_power_loss_and_is_given_back(images, kind):
         wait_for(application.log_in, "the login")
         application.store("unprotected")
         wait_for_data(application, "unprotected")
+        jobs = schedules(office)
 
         transcript = office.sh("n1", f"hasys protect --address {VIP}", "y").output
         assert len(re.findall(r"\[y/n\]", transcript, re.IGNORECASE)) == 1
         (group,) = (item["name"] for item in office.status()["groups"])
         browser.address = VIP
         wait_for_data(application, "unprotected")
-        office.wait_redundant(group)
+        print("proofs:", office.wait_redundant(group)["proofs"], flush=True)
+        application.store("compared")
+        assert_standby_is_complete(office, group)
         application.store("acknowledged")
         office["n1"].power_off()
         lost = time.time()
@@ -103,6 +125,8 @@ def test_application_survives_a_power_loss_and_is_given_back(images, kind):
         returned = time.time()
         browser.address = ADDRESSES["n1"]
         wait_for_data(application, "survivor")
+        application.store("returned")
         office.type("n1", "reboot")
-        wait_for_data(application, "unprotected", "acknowledged", "survivor")
+        wait_for_data(application, "unprotected", "compared", "acknowledged", "survivor", "returned")
         assert_job_runs_once(office, "n1", "n2", returned)
+        assert schedules(office) == jobs
