@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
@@ -38,6 +38,8 @@ class ServiceExit:
     code: int | None = None
     may_be_intended: bool = False
     """Whether another program, such as a package's maintainer script, may have stopped the service on purpose."""
+    stopped_with: tuple[str, ...] = ()
+    """The services whose own stop has taken this one down, which is then no failure."""
 
 
 @value_class
@@ -184,6 +186,10 @@ class Service(ABC):
     async def wait_for_external_start(self) -> None:
         """Wait until another program has started the service in a way that a fence covers. Most cannot be."""
         await anyio.sleep_forever()
+
+    async def wait_for_dependencies(self, names: Sequence[str]) -> None:
+        """Wait until the service can start again after an exit with ``stopped_with``."""
+        return
 
     async def stop(self, *, force: bool) -> str:
         """Stop the service, killing it if necessary, and return the error of the graceful stop or "".

@@ -182,7 +182,9 @@ class SupervisedDriver(Driver):
         while True:
             try:
                 result = await (self._watch_until_exit() if running else self._start_and_watch())
-                while self._is_worker and result.code == 0 and not explain_deferral(self, result):
+                while (
+                    self._is_worker and result.code == 0 and not (result.stopped_with or explain_deferral(self, result))
+                ):
                     self._policy.used = 0
                     await anyio.sleep(max(self._policy.backoff, MIN_WORKER_PAUSE_SECONDS))
                     if not explain_deferral(self, result):
@@ -191,6 +193,10 @@ class SupervisedDriver(Driver):
                 self.set_state(State.FAILED, str(e))
                 return
             if explain_deferral(self, result):
+                running = await self._wait_if_deferred(result)
+                continue
+            if result.stopped_with:
+                await self._wait_for_dependencies(result.stopped_with)
                 running = await self._wait_if_deferred(result)
                 continue
             if self._is_success_final and result.code == 0 and result.may_be_intended:
@@ -209,6 +215,12 @@ class SupervisedDriver(Driver):
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
             running = await self._wait_if_deferred(result)
+
+    async def _wait_for_dependencies(self, names: tuple[str, ...]) -> None:
+        message = msg("application.stopped_with", "restarting together with {names}", names=", ".join(names))
+        self.set_state(State.STARTING, message)
+        self.context.record_event("ResourceRestarted", message)
+        await self._service.wait_for_dependencies(names)
 
     def _exit_before_first_run(self) -> ServiceExit | None:
         """Return an exit if an earlier agent or driver started the service in this epoch, so a start is a restart."""

@@ -31,7 +31,7 @@ from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, sig
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
-from hasys.resources.systemd_unit import start_blocker, unit_checks_and_drop_in
+from hasys.resources.systemd_unit import dependencies, start_blocker, unit_checks_and_drop_in
 from hasys.resources.systemd_unit.systemctl import (
     QUERY_TIMEOUT_SECONDS,
     RELOAD_TIMEOUT_SECONDS,
@@ -108,6 +108,7 @@ class SystemdService(Service):
             if spec.HasField(field)  # type: ignore[arg-type]  # Both are fields of the spec.
         ]
         self._triggers: Sequence[UnitStatus] = ()
+        self._dependencies = dependencies.DependencyWatch(systemctl, spec.unit)
         self._risks = ""
         """The risks that the last event reported."""
         self._needs_reload = False
@@ -223,6 +224,10 @@ class SystemdService(Service):
         if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
+        await dependencies.start_dependents(self._systemctl, status, self.paths.instance.epoch)
+
+    async def wait_for_dependencies(self, names: Sequence[str]) -> None:
+        await self._dependencies.wait_for_return(names)
 
     async def _kill_standby_instance(self) -> None:
         """Kill a service that another program, such as logrotate, started while this node was a Standby.
@@ -339,7 +344,7 @@ class SystemdService(Service):
     async def _poll_unit_exit(self) -> ServiceExit | None:
         """Check the unit once. Return its exit if it has stopped, or None otherwise."""
         try:
-            status = await self._query_unit()
+            status = await self._dependencies.query_unit()
         except TemporaryError as e:
             if not self.paths.cgroup.is_populated():
                 return ServiceExit(
@@ -367,6 +372,7 @@ class SystemdService(Service):
                 ),
                 code,
                 may_be_intended=status["Result"] not in CRASH_RESULTS,
+                stopped_with=await self._dependencies.find_stopped(),
             )
         try:
             await self._reconcile_unit(status)
@@ -484,6 +490,7 @@ class SystemdService(Service):
         if not (status.is_active_or_pending or status["TriggeredBy"]):
             return error
         if not force:
+            await dependencies.record_dependents(self._systemctl, status, self.paths.instance.epoch)
             error = await self._run_stop_job(status, is_node_stopping)
         if (await self._query_unit()).is_active_or_pending:
             await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
@@ -504,7 +511,7 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
 
 def remove_drop_in(directory: Path) -> None:
     """Remove the files of hasys from the drop-in directory of a unit. The caller must reload systemd."""
-    for name in (unit_checks_and_drop_in.DROP_IN_NAME, LEGACY_DROP_IN, START_LINK):
+    for name in (unit_checks_and_drop_in.DROP_IN_NAME, LEGACY_DROP_IN, START_LINK, dependencies.DEPENDENTS_FILE):
         systemd.remove_drop_in(directory / name)
 
 

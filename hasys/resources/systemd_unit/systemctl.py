@@ -36,7 +36,7 @@ JOURNAL_LINES = 20
 PROPERTIES = (
     "Id", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus", "ConditionResult", "Job", "Type",
     "RemainAfterExit", "Restart", "Slice", "ControlGroup", "UnitFileState", "TriggeredBy", "ConsistsOf", "BoundBy",
-    "RequiredBy", "DropInPaths",
+    "RequiredBy", "DropInPaths", "RequisiteOf", "Requires", "Requisite", "BindsTo", "PartOf", "InvocationID",
 )  # fmt: skip
 
 

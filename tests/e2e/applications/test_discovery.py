@@ -51,6 +51,34 @@ systemctl enable --now ledger.socket ledger.target; systemctl reload nginx
 LEDGER_UNITS = ["postgresql", "postgresql@15-main", "ledger.socket", "ledger.target", "mailer", "nginx"]
 
 
+DEPENDENTS = r"""
+cd /etc/systemd/system
+for item in mailer:Requires indexer:BindsTo exporter:Requires; do
+  printf '[Unit]\n%s=mariadb.service\nAfter=mariadb.service\n[Service]\nExecStart=sleep 1d\n' \
+    ${item#*:} >${item%:*}.service
+done
+systemctl daemon-reload
+"""
+"""Workers that systemd stops together with the database, and never restarts."""
+
+
+def check_dependents_return(office: Office) -> None:
+    """Let the monitor restart the database, and then crash it. The exporter is outside the group."""
+    n2 = office["n2"]
+    n2.run(f"{DEPENDENTS}systemctl start mailer indexer")
+    office.sh("n2", "hasys protect mailer indexer --group shop --proof none --yes")
+    n2.run("systemctl start exporter")
+    office.wait_success("n2", "hasys get monitors | grep 'shop-mariadb-answers.*Ok'")
+    for fault in ("rm /run/mysqld/mysqld.sock", "systemctl kill -s KILL mariadb"):
+        pid = n2.run(f"systemctl show -P MainPID mariadb; {fault}").output.split()[0]
+        units = " && ".join(f"systemctl is-active {name}" for name in ("mariadb", "mailer", "indexer", "exporter"))
+        office.wait_success("n2", f"test ! -e /proc/{pid} && {units}")
+        office.wait_success("n2", "hasys get group shop -o yaml | grep 'phase: Running'")
+    assert "restarting together with mariadb.service" in " ".join(
+        office.sh("n2", "hasys events --reason ResourceRestarted | cat").output.split()
+    )
+
+
 def states(office: Office, node: str, units: list[str] = UNITS) -> list[str]:
     names = " ".join(units)
     return office[node].run(f"systemctl is-enabled {names}; systemctl is-active {names}", check=False).output.split()
@@ -76,6 +104,7 @@ def test_idle_stack_moves_together_and_is_given_back(images):
             office.wait_success("n1", f"hasys get monitors | grep 'shop-{name}-answers.*Ok'")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
         assert {"host=n2", "orders=1", "uploads=1", "visits=2"} <= set(get("192.0.2.127").split())
+        check_dependents_return(office)
 
         office.sh("n1", "hasys unprotect shop --yes")
         assert {"orders=1", "visits=3"} <= set(get("192.0.2.12").split())

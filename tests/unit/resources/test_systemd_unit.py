@@ -41,6 +41,8 @@ class FakeSystemd:
             "Restart": "always",
         }
         self.node_properties = {"Id": NODE_UNIT, "ActiveState": "active"}
+        self.others: dict[str, dict[str, str]] = {}
+        """The properties of further units."""
         self.unresponsive = self.skips_start = self.reload_fails = False
         self.latency = 0.0
         """The seconds that each answer takes."""
@@ -66,7 +68,8 @@ class FakeSystemd:
 
     async def show(self, *units: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> list[UnitStatus]:
         await self._wait_for_answer(timeout)
-        return [UnitStatus(dict(self.node_properties if unit == NODE_UNIT else self.properties)) for unit in units]
+        known = {NODE_UNIT: self.node_properties, **self.others}
+        return [UnitStatus(dict(known.get(unit, self.properties))) for unit in units]
 
     async def call(self, *args: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> tuple[int, str]:
         await self._wait_for_answer(timeout)
@@ -88,6 +91,13 @@ class FakeSystemd:
         elif args[0] in ("stop", "kill"):
             self.set_unit_state("inactive", "dead")
         return 0, ""
+
+    def add_unit(self, name: str, *, is_resource: bool, **properties: str) -> dict[str, str]:
+        """Add a running unit, and return its properties."""
+        if is_resource:
+            (self.runtime_dir / f"{name}.d").mkdir()
+            (self.runtime_dir / f"{name}.d" / DROP_IN_NAME).touch()
+        return self.others.setdefault(name, {"Id": name, "ActiveState": "active", "InvocationID": "a", **properties})
 
     def set_unit_state(self, active: str, sub: str) -> None:
         """Put the service into the given ``ActiveState`` and ``SubState``."""
@@ -480,3 +490,60 @@ async def test_unit_that_restarts_on_failure_is_not_repeated(
     harness.systemd.properties |= {"ExecMainStatus": status, "Result": result}
     await harness.driver.run()
     assert harness.starts == starts
+
+
+@pytest.mark.parametrize("relation", ["Requires", "BindsTo", "PartOf"])
+@pytest.mark.parametrize("stop_seconds", [0, 60])
+async def test_unit_returns_after_its_dependency_without_a_retry(
+    tmp_path: Path, relation: str, stop_seconds: int
+) -> None:
+    harness = UnitHarness(tmp_path, restart=pb.Restart(retries=0), on_success="GiveUp")
+    database = harness.systemd.add_unit("db.service", is_resource=True)
+    harness.systemd.properties |= {relation: "db.service", "ExecMainStatus": "0"}
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(harness.driver.run)
+        await anyio.sleep(10.1)
+        database["Job"] = "7"
+        harness.systemd.set_unit_state("inactive", "dead")
+        await anyio.sleep(stop_seconds)
+        assert harness.starts == 1
+        database |= {"Job": "", "InvocationID": "b"}
+        await anyio.sleep(5)
+        assert (harness.condition[0], harness.starts) == (State.RUNNING, 2)
+        harness.systemd.set_unit_state("inactive", "dead")
+    assert (harness.condition[0], harness.starts) == (State.FAILED, 2)
+
+
+@pytest.mark.parametrize(
+    ("is_resource", "bound_by", "state"),
+    [(True, "", State.RUNNING), (False, "", State.FAILED), (True, "db.service", State.FAILED)],
+)
+async def test_stop_with_a_dependency_is_a_failure_unless_another_driver_counts_it(
+    tmp_path: Path, is_resource: bool, bound_by: str, state: State
+) -> None:
+    harness = UnitHarness(tmp_path, restart=pb.Restart(retries=0))
+    database = harness.systemd.add_unit("db.service", is_resource=is_resource)
+    harness.systemd.properties |= {"Requires": "db.service", "BoundBy": bound_by}
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(harness.driver.run)
+        await anyio.sleep(10)
+        database["ActiveState"] = "inactive"
+        harness.systemd.set_unit_state("inactive", "dead")
+        await anyio.sleep(30)
+        assert harness.condition[0] is state
+        tasks.cancel_scope.cancel()
+
+
+async def test_restart_brings_back_the_dependents_that_have_no_driver(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.properties["RequiredBy"] = "worker.service off.service proxy.service"
+        harness.systemd.add_unit("proxy.service", is_resource=False, BoundBy="cache.service")
+        harness.systemd.add_unit("cache.service", is_resource=False)
+        harness.systemd.add_unit("worker.service", is_resource=True, BoundBy="exporter.service")
+        harness.systemd.add_unit("exporter.service", is_resource=False)
+        harness.systemd.add_unit("off.service", is_resource=False, ActiveState="inactive")
+    await harness.driver.stop(force=False)
+    with anyio.move_on_after(10):
+        await harness.create_driver().run()
+    assert harness.systemd.log[-1] == "start --no-block --job-mode=ignore-requirements -- proxy.service cache.service"
+    assert (harness.systemd.runtime_dir / "worker.service.d/hasys.dependents").read_text() == "1 exporter.service"
