@@ -306,7 +306,7 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         unsupervised_program=names[0] if status["MainPID"] == "0" and names else "",
         boot_units=find_boot_units(status),
         runs_in=offer.runs_in if (offer := offer_of(status)) else (),
-        restart=("on-failure" if offer.program else "always") if offer else status["Restart"],
+        restart=status["Restart"],
         restart_seconds=min(_parse_seconds(status["RestartUSec"]) or 1, MAX_BACKOFF_SECONDS),
         reports_readiness=bool(sockets) or status["Type"] not in ("simple", "exec", "idle"),
         start_seconds=parse_timeout(status["TimeoutStartUSec"]),

@@ -43,6 +43,18 @@ PROGRAMS = Software(["libpam-systemd python3"], SETUP)
 START_FILES = (
     "cat /etc/rc.local /var/spool/cron/crontabs/erp; stat -c %U%G%a /etc/rc.local /var/spool/cron/crontabs/erp"
 )
+WORKER = r"""
+mkdir /opt/queue; cd /opt/queue
+cat >work.py <<'END'
+import os, time
+while not os.path.exists("job"):
+    time.sleep(0.2)
+os.unlink("job")
+END
+printf '#!/bin/sh\nwhile true; do python3 work.py; sleep 1; done\n' >run.sh
+su - -c 'cd /opt/queue; nohup sh run.sh </dev/null >/dev/null 2>&1 &'
+"""
+"""A worker that exits with status 0 after each job."""
 PORTS = (8001, 8002, 8003)
 
 
@@ -51,6 +63,7 @@ def test_programs_get_units_and_their_start_lines_back(images: Images) -> None:
         n1 = office["n1"]
         n1.run("su - -c 'cd /opt/manual; nohup python3 server.py 8003 </dev/null >/dev/null 2>&1 &'")
         n1.run("cd /opt; nohup perl -e '$0 = \"titled\"; sleep' </dev/null >/dev/null 2>&1 &")
+        n1.run(WORKER)
         office.wait_page("http://192.0.2.11:8003/", "root")
         pages = {port: office.get(f"http://192.0.2.11:{port}/add") for port in PORTS}
         assert all(pages.values())
@@ -60,13 +73,18 @@ def test_programs_get_units_and_their_start_lines_back(images: Images) -> None:
             for port in ports:
                 office.wait_page(f"http://{address}:{port}/", pages[port])
 
+        def check_worker(node: str) -> None:
+            for _ in range(5):
+                office[node].run("touch /opt/queue/job")
+                office.wait_success(node, "test ! -e /opt/queue/job")
+
         listing = office.sh("n1", "hasys protect --list").output
-        assert all(f"{name}.service" in listing for name in ("erp", "crm", "manual"))
+        assert all(f"{name}.service" in listing for name in ("erp", "crm", "manual", "queue"))
         refusal = office.sh("n1", "hasys protect titled --yes", check=False)
         assert refusal.status
         assert "ExecStart=/usr/bin/perl" in refusal.output
 
-        command = f"hasys protect rc-local crm manual --group office --address {VIP} --proof none"
+        command = f"hasys protect rc-local crm manual queue --group office --address {VIP} --proof none"
         assert "hunter2" not in office.sh("n1", command, "y").output
         check_pages(VIP, *PORTS)
         assert n1.run(START_FILES).output.count("Disabled by") == 2
@@ -75,10 +93,12 @@ def test_programs_get_units_and_their_start_lines_back(images: Images) -> None:
         for node in ("n2", "n1"):
             office.sh("n1", f"hasys switchover office --to {node}")
             check_pages(VIP, *PORTS)
+            check_worker(node)
 
         office.sh("n1", "hasys unprotect office --yes")
         check_pages("192.0.2.11", *PORTS)
         assert n1.run(START_FILES).output == before
+        check_worker("n1")
         office.type("n1", "reboot")
         check_pages("192.0.2.11", *PORTS)
 

@@ -10,6 +10,7 @@ from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.model.compose import UNIT_PREFIX
 from hasys.model.errors import Refused
+from hasys.model.unit_status import UnitStatus
 from hasys.node.compose import layers, lifecycle
 from hasys.node.compose import project as projects
 from hasys.node.compose.containers import list_containers
@@ -125,7 +126,14 @@ def _forget_origin(unit: str) -> None:
 def _stays_up(unit: str) -> bool:
     systemd.control("reset-failed", "--", unit, check=False)
     systemd.control("start", "--", unit, check=False)
-    return not wait_until(lambda: not show_unit(unit).is_active, TRIAL_SECONDS, 0.5)
+    if wait_until(lambda: _has_ended(show_unit(unit)), TRIAL_SECONDS, 0.5):
+        systemd.control("stop", "--", unit, check=False)  # It would restart beside the program's start line.
+        return False
+    return True
+
+
+def _has_ended(status: UnitStatus) -> bool:
+    return not (status.is_active_or_pending and status["Result"] == "success")
 
 
 def _keep_unit(unit: str) -> str:

@@ -22,7 +22,7 @@ from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.node.compose.containers import Container, list_containers
 from hasys.node.protection import processes
-from hasys.node.protection.generated import program_unit, project_unit, running_programs, start_lines
+from hasys.node.protection.generated import program_unit, project_unit, restart_loops, running_programs, start_lines
 from hasys.node.protection.generated.running_programs import RC_LOCAL_UNIT, Program
 from hasys.node.protection.generated.start_lines import EXACT, Expansion
 from hasys.node.protection.generated.unit_files import GeneratedUnit, Origin, read_origin
@@ -73,10 +73,12 @@ class Offer:
             own = {"Type": "simple", "MainPID": str(program.pid), processes.PIDS_PROPERTY: " ".join(map(str, pids))}
             variables = [f"{name}={value}" for name, value in program_unit.select_environment(program).items()]
             seconds = 90, 90
+            pause = restart_loops.find_pause(program)
+            own |= {"Restart": "always", "RestartUSec": f"{pause}s"} if pause else {"Restart": "on-failure"}
         else:
             description = msg("compose.project", "Docker Compose project {name}", name=self.name)
             own, seconds = {"Type": "notify"}, (project_unit.START_SECONDS, project_unit.stop_seconds(self.containers))
-            variables = []
+            own["Restart"], variables = "always", []
         return UnitStatus(
             {
                 "Id": self.unit,

@@ -14,6 +14,7 @@ from hasys.linux import procfs
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings
+from hasys.node.protection.generated.restart_loops import find_pause
 from hasys.node.protection.generated.running_programs import CRON_UNITS, RC_LOCAL_UNIT, Program
 from hasys.node.protection.generated.start_lines import Expansion
 from hasys.node.protection.generated.unit_files import HEADER, GeneratedUnit, Origin, environment_file, quote_argument
@@ -162,12 +163,20 @@ def _render(unit: str, program: Program, words: Sequence[str], optional: str = "
         f"WorkingDirectory={directory}",
         f"EnvironmentFile={optional}{environment_file(unit)}",
         f"ExecStart={' '.join(words)}",
+        *(("Restart=always", f"RestartSec={pause}") if (pause := find_pause(program)) else ()),
         f"UMask={program.status.get('Umask', '0022')}",
         *([f"Nice={nice}"] if (nice := os.getpriority(os.PRIO_PROCESS, program.pid)) else []),
         *_limit_settings(program.pid),
         "TasksMax=infinity",
     )
-    head = ("[Unit]", f"Description={unit.removesuffix('.service')}", "After=network.target", "", "[Service]")
+    head = (
+        "[Unit]",
+        f"Description={unit.removesuffix('.service')}",
+        "After=network.target",
+        *(["StartLimitIntervalSec=0"] if pause else []),
+        "",
+        "[Service]",
+    )
     return "\n".join((*head, *settings, "", "[Install]", "WantedBy=multi-user.target", ""))
 
 

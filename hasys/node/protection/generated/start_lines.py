@@ -76,7 +76,7 @@ def _parse(file: str) -> Iterator[StartLine]:
     content, directory = os.fsdecode(read_or_empty(Path(file))), "/"
     for match in _LOGICAL_LINE.finditer(content):
         text, number = match[0], content.count("\n", 0, match.start()) + 1
-        command = _without_comments(text.replace("\\\n", "")).strip()
+        command = without_comments(text.replace("\\\n", "")).strip()
         if _is_script(file):
             if change := re.fullmatch(r"cd\s+['\"]?([^;&|'\"]+?)['\"]?\s*(\|\|.*)?", command):
                 directory = os.path.join(directory, change[1])
@@ -89,7 +89,7 @@ def _parse(file: str) -> Iterator[StartLine]:
             )
 
 
-def _without_comments(text: str) -> str:
+def without_comments(text: str) -> str:
     return re.sub(r"(^|\s)#.*", "", text)
 
 
@@ -157,13 +157,13 @@ def expand(line: StartLine) -> Expansion:
                     directories.add(path)
                 elif os.path.isfile(path) and not path.startswith(("/usr/bin", "/usr/sbin", "/usr/lib", "/proc")):
                     directories.add(os.path.dirname(path))
-                    if path not in scripts and (text := _read_script(path)):
+                    if path not in scripts and (text := read_script(path)):
                         scripts.append(path)
-                        words += _words(_without_comments(text.replace("\\\n", "")))
+                        words += _words(without_comments(text.replace("\\\n", "")))
     return Expansion(line, words, scripts, frozenset(map(os.path.realpath, directories)))
 
 
-def _read_script(path: str) -> str:
+def read_script(path: str) -> str:
     content = read_or_empty(Path(path)) if os.path.getsize(path) <= MAX_SCRIPT_BYTES else b""
     is_shell = path.endswith(".sh") or re.match(rb"#!.*\b(ba|da|k|z)?sh\b", content)
     return os.fsdecode(content) if is_shell and b"\0" not in content else ""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.node.protection.generated import offer_paths, offers, program_unit, start_lines
+from hasys.node.protection.generated import offer_paths, offers, program_unit, restart_loops, start_lines
 from hasys.node.protection.generated.running_programs import Program, read_program
 from hasys.node.protection.generated.start_lines import StartLine
 from tests.support.messages import pattern
@@ -114,3 +116,50 @@ def test_refusal_has_a_draft(program: Program) -> None:
             program_unit.derive("erp.service", changed, ())
         assert "ExecStart=/" in str(error.value)
         assert "hunter2" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("script", "pause"),
+    [
+        ("while true; do php job.php; done", 1),
+        ("while :\ndo\n  php job.php\n  echo $?\n  sleep 5m\ndone", 300),
+        ('JOB=/opt/job.php\nCMD="php $JOB"\nWAIT=7\nwhile [ 1 ]; do $CMD; sleep ${WAIT}; done &', 7),
+        ("for ((;;)); do until nc -z db 1; do :; done; php job.php || break; done", 1),
+        ("while true; do [ -f stop ] && break; php job.php; done", 1),
+        ("while php job.php; do sleep 2; done", 2),
+        ("run() { php job.php; }\nwhile sleep 3; do run; done", 3),
+        ("while true; do composer start; done\n", 1),
+        ("php job.php # while true; do php job.php; done", None),
+        ("while true; do nc -z db 1 && break; done; php job.php", None),
+        ("php job.php; while true; do sleep 9; done", None),
+        ("until php job.php; do sleep 1; done", None),
+        ("while ! php job.php; do sleep 1; done", None),
+        ("while true; do php job.php && break; done", None),
+        ("while true; do php job.php; if [ $? -eq 0 ]; then\n echo ok\n exit\nfi; done", None),
+        ("ls | while read f; do php job.php $f; done", None),
+        ("while [ $i -lt 3 ]; do php job.php; done", None),
+    ],
+)
+def test_only_an_endless_loop_repeats_its_program(script: str, pause: int | None) -> None:
+    assert restart_loops.parse_pause(script, "job.php") == pause
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize(
+    ("script", "restart"), [("while true; do JOB; sleep 4; done", "always"), ("JOB; :", "on-failure")]
+)
+def test_program_is_repeated_only_if_its_script_repeats_it(
+    tmp_path: Path, shell: str, script: str, restart: str
+) -> None:
+    (tmp_path / "job.py").write_text("import os; print(os.getpid(), flush=True); input()")
+    (tmp_path / "run.sh").write_text("cd /\n" + script.replace("JOB", f"{sys.executable} {tmp_path}/job.py"))
+    with subprocess.Popen(
+        [shell, "run.sh"], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+    ) as process:
+        try:
+            assert process.stdout
+            program = replace(read_program(int(process.stdout.readline())), cgroup="")
+            assert offers.Offer("job", "job.service", (), program=program).status["Restart"] == restart
+            assert ("RestartSec=4" in program_unit.derive("job.service", program, ()).text) == (restart == "always")
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,7 +12,6 @@ from hasys.cli.commands.protect import selection
 from hasys.model import cluster_level
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
-from hasys.node.protection import inspection
 from hasys.node.protection.discovery import Application, discover
 from hasys.node.protection.path_selection import PathSelection
 from hasys.node.protection.processes import ProcessFacts
@@ -205,13 +203,3 @@ def test_link_to_another_group_is_a_warning_with_the_merge_command(monkeypatch: 
     monkeypatch.setattr(selection, "_survey_machine", lambda: None)
     assert selection.find_units(["nginx"], "web", (), claims, report, force=False).protected == claims.units
     assert has_message(report.warnings[0], "protect.linked_to_group", command="hasys protect --group db --merge web")
-
-
-@pytest.mark.parametrize(("program", "restart"), [("import", "on-failure"), (None, "always")])
-def test_program_without_a_unit_is_not_repeated(
-    monkeypatch: pytest.MonkeyPatch, program: str | None, restart: str
-) -> None:
-    (found,) = find(WORKER).units
-    monkeypatch.setattr(inspection, "offer_of", lambda _: SimpleNamespace(program=program, runs_in=()))
-    monkeypatch.setattr(inspection, "find_boot_units", lambda _: ())
-    assert inspection._describe_unit(found, found.service).restart == restart
