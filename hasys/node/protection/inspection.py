@@ -10,7 +10,7 @@ import socket
 import stat
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 
@@ -46,11 +46,14 @@ from hasys.node.protection.service_paths import RunningService, examine_service
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
 from hasys.resources.postgresql.distribution_unit import list_server_units
 from hasys.util import systemd
+from hasys.util.files import read_or_empty
 
 MAX_SCANNED_FILES = 20_000
 """The number of files in each directory whose owners are examined."""
 MAX_TIMEOUT_SECONDS = 1800
 """The limit for the timeouts that are taken from a unit, which may have none."""
+DATABASE_STOP_SECONDS = 90
+"""The time in which a database of an application must stop. After a kill, it recovers as it does in any failover."""
 MAX_BACKOFF_SECONDS = 3600
 CONNECT_TIMEOUT_SECONDS = 2.0
 
@@ -58,6 +61,8 @@ _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre"
 _SECRET = re.compile(
     r"^[^#;\n]*((pass|pwd|secret|token|key)\w*\W*[=: ]\s*\S|://[^/\s]+:[^/\s]+@)", re.IGNORECASE | re.MULTILINE
 )
+_RECOVERING_DATABASES = frozenset(("postgres", "postmaster", "mariadbd", "mysqld", "mongod"))
+_STOP_TIMEOUT_SETTING = re.compile(rb"^\s*Timeout(Stop)?Sec\s*=", re.MULTILINE)
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 
 
@@ -244,7 +249,9 @@ def inspect_units(
         start_seconds=front.start_seconds,
         stop_seconds=front.stop_seconds,
         findings=Findings(problems, tuple(warnings)),
-        parts=tuple(parts) if is_application else (),
+        parts=tuple(
+            _limit_stop(part, item, packages) for part, item in zip(parts, services, strict=True) if is_application
+        ),
     )
 
 
@@ -312,6 +319,19 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         start_seconds=parse_timeout(status["TimeoutStartUSec"]),
         stop_seconds=parse_timeout(status["TimeoutStopUSec"]),
     )
+
+
+def _limit_stop(part: UnitProfile, service: RunningService, packages: PackageDatabase) -> UnitProfile:
+    """Shorten the stop timeout of a database, unless the administrator has chosen it.
+
+    Packages allow up to an hour, for which a database that hangs would hold up the failover of its application.
+    """
+    if part.runs_in or _RECOVERING_DATABASES.isdisjoint(service.facts.names):
+        return part
+    files = _list_custom_unit_files([service.status], packages)
+    if any(_STOP_TIMEOUT_SETTING.search(read_or_empty(Path(file))) for file in files):
+        return part
+    return replace(part, stop_seconds=min(part.stop_seconds, DATABASE_STOP_SECONDS))
 
 
 def is_listening(listener: Listener, address: str) -> bool:

@@ -137,6 +137,12 @@ def test_wrapped_and_socket_activated_units_survive_a_rollback_and_a_power_loss(
         office.wait_redundant("ledger")
         assert "active" not in states(office, "n1", LEDGER_UNITS[1:])
 
+        office["n2"].run("systemctl kill -s STOP postgresql@15-main")  # Its package allows an hour for a stop.
+        office.sh("n1", "hasys switchover ledger --to n1 --yes --timeout 4m")
+        assert get(VIP) == "visits=2"
+        office.wait_redundant("ledger")
+        office.sh("n1", "hasys switchover ledger --to n2 --yes")
+
         office.sh("n2", "hasys unprotect ledger --yes")
         assert get("192.0.2.12/add") == "visits=3"
         assert states(office, "n2", LEDGER_UNITS) == before
