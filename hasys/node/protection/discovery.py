@@ -30,6 +30,8 @@ class Application:
     obstacles: Sequence[str]
     omitted: Sequence[str] = ()
     """The unprotected units that must move with these, but were left out because links were not followed."""
+    local_clients: Sequence[str] = ()
+    """The unprotected units that use a lone server, and must be pointed at its virtual IP."""
 
     @property
     def protected_servers(self) -> dict[str, list[str]]:
@@ -144,7 +146,10 @@ def discover(
         and (link.server != front or graph.services[front].engine)
     ]
     omitted = [unit for unit in needed if unit not in met]
-    return Application(units, met, [link for unit, link in outside if unit in met], warnings, obstacles, omitted)
+    clients = sorted(left.keys() - {*needed, *skipped, *groups}) if not has_module_for_helpers(front) else []
+    return Application(
+        units, met, [link for unit, link in outside if unit in met], warnings, obstacles, omitted, clients
+    )
 
 
 def _find_groups(survey: Survey, protected: Mapping[str, str]) -> dict[str, str]:

@@ -276,7 +276,8 @@ def _resolve_module_values(
             request.report.warn(
                 msg(
                     "protect.add_directories",
-                    "to replicate these directories too, use --no-module, or add them afterwards:\n  {command}",
+                    "to replicate {paths} too, use --no-module, or run this afterwards:\n  {command}",
+                    paths=", ".join(left),
                     command=shlex.join(["hasys", "protect", "--group", request.group, *options]),
                 )
             )

@@ -114,6 +114,14 @@ def _describe_omitted(application: discovery.Application, group: str) -> Iterato
             names=", ".join(application.omitted),
             command=shlex.join(["hasys", "protect", *application.omitted, "--group", group]),
         )
+    if application.local_clients:
+        yield msg(
+            "protect.name_clients",
+            "to move the local clients together with {unit}, which needs no change to their settings, run this "
+            "instead:\n  {command}",
+            unit=application.names[0],
+            command=shlex.join(["hasys", "protect", *application.names, *application.local_clients, "--group", group]),
+        )
 
 
 def _describe_other_groups(application: discovery.Application, new_group: str) -> Iterator[str]:

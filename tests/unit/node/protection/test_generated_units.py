@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
+from hasys.model.unit_status import UnitStatus
+from hasys.node.protection import candidates
 from hasys.node.protection.generated import offer_paths, offers, program_unit, restart_loops, start_lines
 from hasys.node.protection.generated.running_programs import Program, read_program
 from hasys.node.protection.generated.start_lines import StartLine
@@ -163,3 +165,12 @@ def test_program_is_repeated_only_if_its_script_repeats_it(
             assert ("RestartSec=4" in program_unit.derive("job.service", program, ()).text) == (restart == "always")
         finally:
             os.killpg(process.pid, signal.SIGKILL)
+
+
+def test_rc_local_is_still_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(offers, "list_offers", dict)
+    monkeypatch.setattr(candidates, "show_unit", lambda unit: UnitStatus({"Id": unit}))
+    monkeypatch.setattr("hasys.util.systemd.is_running", lambda: True)
+    monkeypatch.setattr("hasys.util.systemd.list_active_services", lambda: ["rc-local.service", "ssh.service"])
+    monkeypatch.setattr("hasys.node.protection.processes.list_unit_processes", lambda _: [os.getpid()])
+    assert [item.unit for item in candidates.list_candidates()] == ["rc-local.service"]

@@ -161,7 +161,8 @@ def test_service_that_stays_alone_knows_what_it_lacks() -> None:
     php = find(PHP, NGINX, MARIADB, protected={"nginx": "web"}, follows_links=False)
     assert (php.names, php.omitted, php.protected) == (["php-fpm"], ["mariadbd"], {"nginx": "web"})
     assert not find(NGINX, PHP, skipped=("php-fpm",), follows_links=False).omitted
-    assert not find(MARIADB, PHP, follows_links=False).omitted
+    database = find(MARIADB, PHP, follows_links=False)
+    assert (database.omitted, database.local_clients, php.local_clients) == ([], ["php-fpm"], [])
 
 
 def test_local_server_without_a_known_client_is_named() -> None:
