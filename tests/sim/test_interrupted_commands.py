@@ -86,6 +86,7 @@ SCENARIOS = {
     "rolling": Scenario("rolling --yes --no-reboot --skip n3 --skip w --skip dr -- true", (SERVICE,)),
     "leave": Scenario("leave --yes", (SERVICE,)),
     "member include": Scenario("member include n3 db --yes", (SERVICE,)),
+    "member include: new site": Scenario("member include dr db --yes", (SERVICE,)),
     "member remove": Scenario("member remove n2 --update-groups", (SERVICE,)),
     "member replace": Scenario("member replace n1 n3 --address 192.0.2.3 --ca . --out .", (SERVICE,)),
     "site move": Scenario("site move busan --stop-time 5s --yes", (TWO_SITES,)),

@@ -19,6 +19,7 @@ from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
 from hasys.cli.commands.diff_fix import confirm_plan
+from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
@@ -137,6 +138,7 @@ def here(output: str) -> None:
 @_SECRET_OPTION
 @click.option("--include", "included", type=GROUP, multiple=True, metavar="GROUP",
               help="Wait for the member to join, then do as 'hasys member include' does. Repeatable.")  # fmt: skip
+@click.option("--yes", is_flag=True, help="With --include: confirm the installation of the groups' software.")
 @timeout_option("1h", "with --include, for the member to join, and then for its replicas")
 @context_option
 def add(
@@ -148,6 +150,7 @@ def add(
     out: Path | None,
     secret: Path | None,
     included: Sequence[str],
+    yes: bool,
     timeout: float,
 ) -> None:
     """Add a member to the cluster.
@@ -168,7 +171,10 @@ def add(
     if has_directory:
         _print_next_steps(new, [group for group in groups if group not in included])
     if included:
-        cluster_connection.run_with_client(lambda client: include_node(client, name, included, timeout, echo, warn))
+        confirm = partial(confirm_plan, yes=yes)
+        cluster_connection.run_with_client(
+            lambda client: include_node(client, name, included, timeout, echo, warn, confirm)
+        )
 
 
 def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> None:
@@ -187,10 +193,11 @@ def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> N
 @member.command()
 @click.argument("name", type=NODE, metavar="NODE")
 @click.argument("groups", nargs=-1, required=True, type=GROUP, metavar="GROUP...")
+@site_address_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("10m", "for the replicas on NODE. They keep synchronizing after a timeout")
 @context_option
-def include(name: str, groups: Sequence[str], yes: bool, timeout: float) -> None:
+def include(name: str, groups: Sequence[str], elsewhere: Sequence[str], yes: bool, timeout: float) -> None:
     """Let existing groups run on NODE too.
 
     The command offers to install the groups' software on NODE, stops and disables their services, adds NODE to each
@@ -206,7 +213,9 @@ def include(name: str, groups: Sequence[str], yes: bool, timeout: float) -> None
         )
         click.confirm(translate(question, err=True), default=True, abort=True, err=True)
     confirm = partial(confirm_plan, yes=yes)
-    cluster_connection.run_with_client(lambda client: include_node(client, name, groups, timeout, echo, warn, confirm))
+    cluster_connection.run_with_client(
+        lambda client: include_node(client, name, groups, timeout, echo, warn, confirm, site_addresses=elsewhere)
+    )
 
 
 @member.command()

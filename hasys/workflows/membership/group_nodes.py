@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -98,9 +98,9 @@ async def edit_group(
     so they cannot change between :func:`check_can_lose_node` and the removal. Raises ``HasysError``.
     """
     interfaces: Interfaces | None = None
-    for attempts_left in reversed(range(MAX_ATTEMPTS)):
-        objects = await load_group(client, name)
-        before = objects.to_objects()
+
+    async def edit(objects: GroupObjects) -> GroupObjects:
+        nonlocal interfaces
         if remove:
             check_can_lose_node(objects, remove)
         if add and add not in node_names(objects.group):
@@ -109,10 +109,22 @@ async def edit_group(
             add_node(objects, add, like, interfaces or {}, priority)
         if remove:
             remove_node(objects, remove)
-        changed = [obj for obj in objects.to_objects() if obj not in before]
+        return objects
+
+    await update_group(client, name, edit)
+
+
+async def update_group(
+    client: Client, name: str, edit: Callable[[GroupObjects], Awaitable[GroupObjects]], *, dry_run: bool = False
+) -> None:
+    """Apply what ``edit`` changes in the stored objects, and start over if they have changed in the meantime."""
+    for attempts_left in reversed(range(MAX_ATTEMPTS)):
+        objects = await load_group(client, name)
+        before = objects.to_objects()
+        changed = [obj for obj in (await edit(objects)).to_objects() if obj not in before]
         try:
             if changed:
-                await client.apply(changed)
+                await client.apply(changed, dry_run=dry_run)
         except Conflict:
             if not attempts_left:
                 raise

@@ -17,7 +17,7 @@ from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.preflight import supports_new_features
-from hasys.workflows.membership import node_preparation
+from hasys.workflows.membership import group_sites, node_preparation
 from hasys.workflows.membership.group_nodes import (
     GroupObjects,
     check_can_lose_node,
@@ -165,8 +165,15 @@ async def include_node(
     on_progress: ProgressCallback = ignore_progress,
     on_warning: ProgressCallback = ignore_progress,
     confirm: Callable[[], bool] | None = None,
+    *,
+    site_addresses: Sequence[str] = (),
 ) -> None:
-    """Add a member to groups with the lowest priority, and wait for its replicas. The call can be repeated."""
+    """Add a member to groups with the lowest priority, and wait for its replicas. The call can be repeated.
+
+    ``site_addresses`` holds the unparsed ``--site-address`` values, for a group's first node at a site.
+    """
+    if site_addresses and len(groups) > 1:
+        raise group_sites.unneeded_address_error()
     sites = {view.name: view.site for view in (await client.members()).members if view.role != "Witness"}
     if node not in sites:
         raise Refused(
@@ -178,24 +185,21 @@ async def include_node(
             )
         )
     templates: dict[str, tuple[str, int]] = {}
+    extended: dict[str, group_sites.SiteNode] = {}
     for name in groups:
         objects = await load_group(client, name)
-        entries = objects.group.spec.nodes
-        if node in node_names(objects.group):
-            continue
-        neighbors = [entry for entry in entries if sites.get(entry.name) == sites[node]]
+        neighbors = [entry for entry in objects.group.spec.nodes if sites.get(entry.name) == sites[node]]
         if not neighbors:
-            raise Refused(
-                msg(
-                    "member_workflow.first_node_at_site",
-                    "group {group} has no node at the site of {node} yet; see 'hasys docs disaster-recovery'",
-                    group=name,
-                    node=node,
-                )
-            )
-        like = min(neighbors, key=lambda entry: entry.priority)
-        templates[name] = like.name, max(0, like.priority - PRIORITY_STEP)
-    await _prepare_node(client, node, list(templates), timeout, on_progress, on_warning, confirm)
+            await _wait_until_ready(client, node, timeout, on_progress)
+            extended[name] = await group_sites.plan_site(client, name, node, sites[node], site_addresses)
+            continue
+        group_sites.check_has_addresses(objects, sites[node], site_addresses)
+        if node not in node_names(objects.group):
+            like = min(neighbors, key=lambda entry: entry.priority)
+            templates[name] = like.name, max(0, like.priority - PRIORITY_STEP)
+    await _prepare_node(client, node, [*templates, *extended], timeout, on_progress, on_warning, confirm)
+    for name, site_node in extended.items():
+        await group_sites.extend_to_site(client, name, site_node)
     for name, (like_name, priority) in templates.items():
         await edit_group(client, name, add=node, like=like_name, priority=priority)
     await _wait_for_replicas(client, node, groups, timeout, on_progress)
@@ -285,17 +289,9 @@ async def _prepare_node(
         objects = await load_group(client, name)
         if name not in running and (is_reinstalled or node not in node_names(objects.group)):
             plans.append(node_preparation.plan_preparation(objects))
-
-    async def explain_not_running() -> str:
-        # Otherwise the command would change a later machine of the same name, which nobody has requested.
-        if all(view.name != node for view in (await client.members()).members):
-            raise NotFound(msg("placement.node_not_found", "node {node} does not exist", node=node))
-        is_up = await _node_state(client, node) in _RUNNING_NODE_STATES
-        return "" if is_up else msg("member_workflow.node_not_ready", "{node} is not Ready yet", node=node)
-
     if not groups:
         return
-    await _wait(explain_not_running, timeout, on_progress)
+    await _wait_until_ready(client, node, timeout, on_progress)
     drain = drained_until_prepared(client, node, on_progress, needs_software=any(plan.runs_programs for plan in plans))
     async with drain if is_reinstalled else nullcontext():
         await _execute_preparations(client, node, plans, on_progress, on_warning, confirm)
@@ -414,6 +410,17 @@ async def _wait(explain: Callable[[], Awaitable[str]], timeout: float, on_progre
             reported.add(reason)
             on_progress(msg("member_workflow.waiting", "waiting: {reason}", reason=reason))
     raise timed_out(timeout, concat(reason, "; ", _REPEAT))
+
+
+async def _wait_until_ready(client: Client, node: str, timeout: float, on_progress: ProgressCallback) -> None:
+    async def explain_not_running() -> str:
+        # Otherwise the command would change a later machine of the same name, which nobody has requested.
+        if all(view.name != node for view in (await client.members()).members):
+            raise NotFound(msg("placement.node_not_found", "node {node} does not exist", node=node))
+        is_up = await _node_state(client, node) in _RUNNING_NODE_STATES
+        return "" if is_up else msg("member_workflow.node_not_ready", "{node} is not Ready yet", node=node)
+
+    await _wait(explain_not_running, timeout, on_progress)
 
 
 async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:

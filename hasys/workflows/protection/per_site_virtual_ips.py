@@ -160,7 +160,7 @@ async def resolve_addresses(
     return GroupAddresses(
         address,
         remote_nodes,
-        dict(_parse_site_address(option, tuple(dict.fromkeys(remote_nodes.values()))) for option in options),
+        dict(parse_site_address(option, tuple(dict.fromkeys(remote_nodes.values()))) for option in options),
     )
 
 
@@ -170,7 +170,8 @@ def _is_in_network(node_address: str, address: VirtualAddress) -> bool:
     return False
 
 
-def _parse_site_address(option: str, sites: Sequence[str]) -> tuple[str, VirtualAddress]:
+def parse_site_address(option: str, sites: Sequence[str]) -> tuple[str, VirtualAddress]:
+    """Parse ``SITE=ADDRESS/PREFIX`` for one of the sites. Raises :class:`Refused`."""
     site, _, text = option.partition("=")
     if site not in sites:
         hint = (

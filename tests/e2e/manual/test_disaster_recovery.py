@@ -13,17 +13,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 PRIMARY_SITE = ("n1", "n2", "w")
 PRIMARY_URL, REMOTE_URL = "http://192.0.2.100:8080/", "http://198.51.100.100:8080/"
 FILES = "/srv/files"
-MODULE_SECTION = "Add a remote site to a group from a module"
+MODULE_SECTION = "Add a remote site to a protected service"
 EXISTING_DATA = """
 create database shop; create table shop.orders (item varchar(20)); insert into shop.orders values ('keyboard');
 create user app identified by 'secret'; grant all on shop.* to app
 """
-ADD_DR1_EDITOR = r"""
-import pathlib, re, sys
-file = pathlib.Path(sys.argv[1])
-file.write_text(re.sub(r"\n  nodes:\n(  [- ] .*\n)+", r"\g<0>  - {name: dr1}\n", file.read_text()))
-"""
-"""An editor that appends dr1 to the nodes of a group."""
 
 
 @pytest.mark.page("guides/disaster-recovery.md")
@@ -43,7 +37,7 @@ def test_disaster_recovery(servers: Servers, page: Reader) -> None:
     _remove_site(servers, page)
 
 
-@pytest.mark.page("guides/disaster-recovery.md", "Add a remote site to a group from a module")
+@pytest.mark.page("guides/disaster-recovery.md", "Add a remote site to a protected service")
 def test_group_from_a_module(servers: Servers, page: Reader) -> None:
     def query(address: str, statement: str) -> list[str]:
         return servers["n2"].run(f'mariadb -h {address} -u app -psecret -N shop -e "{statement}"').output.split()
@@ -56,11 +50,11 @@ def test_group_from_a_module(servers: Servers, page: Reader) -> None:
     servers.follow("guides/protect-a-service.md", "Protect the service")
     servers.wait_redundant("crm")
 
-    page.run_through("systemctl disable")
     Reader(servers, "guides/disaster-recovery.md", ["Add a remote site"]).run_through("hasys join")
-    servers.write("n1", "/root/editor.py", ADD_DR1_EDITOR)
-    run_inline(servers, "n1", "EDITOR='python3 /root/editor.py' hasys edit group crm")
+    expect_phrases(page, run_inline(servers, "n1", "hasys member include dr1 crm", status=1), "--site-address busan=")
+    servers["dr1"].run("! getent passwd mysql")
     page.run_rest()
+    run_inline(servers, "n1", "hasys module upgrade crm --yes")
     _wait_until_all_ready(servers, "n1")
     _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shlex
 import sys
+from dataclasses import replace
+from ipaddress import ip_interface
 
 import pytest
 
@@ -18,10 +20,12 @@ from hasys.workflows.membership.group_nodes import (
     parse_interfaces,
     remove_node,
 )
+from hasys.workflows.membership.group_sites import SiteNode, with_site
 from hasys.workflows.membership.node_preparation import plan_preparation
 from tests.support.messages import pattern
 
 ETH0 = {"lo": ["127.0.0.1/8"], "eth0": ["192.0.2.15/24"]}
+DR1 = SiteNode("dr1", "busan", {"ens3": ["198.51.100.7/24"]}, ip_interface("198.51.100.100/24"))
 
 
 def shop(*resources: Resource, status: pb.GroupStatus | None = None) -> GroupObjects:
@@ -154,3 +158,40 @@ def test_preparation_covers_services_and_jobs(
     monkeypatch.setitem(sys.modules, "hasys.resources.registry", None)  # Windows cannot import the drivers.
     plan = plan_preparation(shop(resource))
     assert (plan.runs_programs, plan.has_jobs) == (runs_programs, has_jobs)
+
+
+def test_first_node_of_a_site_gets_its_own_address_which_a_module_upgrade_keeps() -> None:
+    original = address(pb.Interface(name="eth0"))
+    original.metadata.name = "shop-ip"
+    unit, name = pb.SystemdUnit(spec={"after": ["shop-ip"]}), pb.DnsName(spec={"addresses": ["shop-ip"]})
+    objects = shop(original, unit, name)
+    objects.group.spec.module.CopyFrom(pb.Module(name="website", answers={"module.objects": "VirtualIP/shop-ip"}))
+    added = with_site(objects, DR1).resources[-1]
+    assert added.spec == pb.VirtualIPSpec(address="198.51.100.100/24", nodes=["dr1"])
+    assert original.spec == address(pb.Interface(name="eth0"), "n1", "n2").spec
+    assert list(unit.spec.after) == list(name.spec.addresses) == ["shop-ip", added.metadata.name]
+    assert objects.group.spec.nodes[-1] == pb.GroupNode(name="dr1")
+    assert dict(objects.group.spec.module.answers) == {
+        "module.objects": "VirtualIP/shop-ip VirtualIP/shop-ip-busan",
+        "site-address": "busan=198.51.100.100/24",
+    }
+
+
+def test_site_in_the_same_network_shares_the_address() -> None:
+    result = with_site(shop(address(pb.Interface(name="eth0"), "n1", "n2")), SiteNode("dr1", "busan", ETH0))
+    assert list(result.resources) == [address(pb.Interface(name="eth0"), "n1", "n2", "dr1")]
+
+
+@pytest.mark.parametrize(
+    ("resource", "node", "code"),
+    [
+        (directory(), replace(DR1, address=None), "address_required"),
+        (directory(), replace(DR1, address=ip_interface("203.0.113.1/24")), "address_required"),
+        (directory(), replace(DR1, interfaces=ETH0), "address_unneeded"),
+        (pb.SharedDisk(), DR1, "bound_to_site"),
+        (pb.CommandStep(spec={"run": {"command": ["route", "192.0.2.100"]}}), DR1, "bound_to_site"),
+    ],
+)
+def test_site_at_which_the_group_could_not_serve_is_refused(resource: Resource, node: SiteNode, code: str) -> None:
+    with pytest.raises(Refused, match=pattern(f"group_sites.{code}")):
+        with_site(shop(address(pb.Interface(name="eth0")), resource), node)

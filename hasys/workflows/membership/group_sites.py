@@ -1,0 +1,170 @@
+"""Give an existing group its first node at a remote site, and a virtual IP in the network of that site."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from ipaddress import ip_interface
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import Resource, wrap
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation.modules import address_conflict_checks, check_requirements
+from hasys.workflows.installation.upgrade import OBJECTS_KEY, SITE_ADDRESS_KEY, format_object_list
+from hasys.workflows.membership.group_nodes import (
+    GroupObjects,
+    Interfaces,
+    add_node,
+    node_names,
+    query_interfaces,
+    update_group,
+)
+from hasys.workflows.protection.manager_protection import find_manager_group
+from hasys.workflows.protection.per_site_virtual_ips import OPTION, VirtualAddress, parse_site_address
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+@dataclass(frozen=True, slots=True)
+class SiteNode:
+    """The first node of a group at a site."""
+
+    name: str
+    site: str
+    interfaces: Interfaces
+    address: VirtualAddress | None = None
+    """The group's new virtual IP at that site."""
+
+    def is_in_network_of(self, address: str) -> bool:
+        network = ip_interface(address).network
+        return any(ip_interface(own).ip in network for addresses in self.interfaces.values() for own in addresses)
+
+
+async def plan_site(client: Client, group: str, name: str, site: str, site_addresses: Sequence[str]) -> SiteNode:
+    """Check that the group can gain the node, without changing anything. Raises ``HasysError``."""
+    if group == await find_manager_group(client):
+        raise Refused(_explain_manual_setup(group, name))
+    site = site or "first"
+    address = dict(parse_site_address(option, [site]) for option in site_addresses).get(site)
+    node = SiteNode(name, site, await query_interfaces(client, name), address)
+    await extend_to_site(client, group, node, dry_run=True)
+    if address is not None:
+        await check_requirements(client, [name], address_conflict_checks([str(address.ip)]))
+    return node
+
+
+async def extend_to_site(client: Client, group: str, node: SiteNode, *, dry_run: bool = False) -> None:
+    """Add the node and its virtual IP in one atomic request. Raises ``HasysError``."""
+
+    async def edit(objects: GroupObjects) -> GroupObjects:
+        return objects if node.name in node_names(objects.group) else with_site(objects, node)
+
+    await update_group(client, group, edit, dry_run=dry_run)
+
+
+def with_site(objects: GroupObjects, node: SiteNode) -> GroupObjects:
+    """Edit the objects, and return them together with the site's virtual IP. Raises :class:`Refused`."""
+    group, preferred = objects.group, max(objects.group.spec.nodes, key=lambda entry: entry.priority).name
+    addresses = [r for r in objects.resources if isinstance(r, pb.VirtualIP) and applies_to_node(r.spec, preferred)]
+    # After a merge, the group also has the addresses of its former parts.
+    addresses.sort(key=lambda vip: vip.metadata.name != f"{objects.name}-ip")
+    usable = [vip for vip in addresses if vip.spec.bgp or node.is_in_network_of(vip.spec.address)]
+    left = [vip for vip in addresses if vip not in usable]
+    _check_portable(objects, node.name, left)
+    _check_address(objects.name, node, left, is_needed=not usable)
+    for vip in left:
+        vip.spec.nodes[:] = list(vip.spec.nodes) or node_names(group)
+    add_node(GroupObjects(group, usable), node.name, preferred, node.interfaces, priority=0)
+    group.spec.nodes[-1].ClearField("takeover")  # By default, only an operator moves a group to a remote site.
+    if node.address is None:
+        return objects
+    return GroupObjects(group, [*objects.resources, _add_address(objects, left[0], node)])
+
+
+def _add_address(objects: GroupObjects, original: pb.VirtualIP, node: SiteNode) -> pb.VirtualIP:
+    """Return the virtual IP that takes the place of ``original`` at the site, and make the other objects use it."""
+    name = f"{original.metadata.name}-{node.site}"
+    if any(resource.metadata.name == name for resource in objects.resources):
+        raise Refused(_explain_manual_setup(objects.name, node.name))
+    spec = pb.VirtualIPSpec(address=str(node.address), nodes=[node.name], after=original.spec.after)
+    added = pb.VirtualIP(metadata=pb.Metadata(name=name, group=objects.name), spec=spec)
+    for resource in objects.resources:
+        if original.metadata.name in resource.spec.after:
+            resource.spec.after.append(name)
+        if isinstance(resource, pb.DnsName) and original.metadata.name in resource.spec.addresses:
+            resource.spec.addresses.append(name)
+    if (module := objects.group.spec.module).name:  # An upgrade of the module then renders the same address.
+        others = [item for item in module.answers.get(SITE_ADDRESS_KEY, "").split() if item.split("=")[0] != node.site]
+        module.answers[SITE_ADDRESS_KEY] = " ".join((*others, f"{node.site}={node.address}"))
+        if OBJECTS_KEY in module.answers:
+            module.answers[OBJECTS_KEY] += f" {format_object_list([wrap(added)])}"
+    return added
+
+
+def _check_portable(objects: GroupObjects, node: str, left: Sequence[pb.VirtualIP]) -> None:
+    """Refuse a group that would not start at the site, where it lacks its disks and the addresses ``left``."""
+    if objects.group.spec.mode == pb.GroupSpec.Farm:
+        raise Refused(_explain_manual_setup(objects.name, node))
+    for resource in objects.resources:
+        if isinstance(resource, pb.SharedDisk | pb.ReplicatedVolume) or any(_uses(resource, vip) for vip in left):
+            reason = msg(
+                "group_sites.bound_to_site",
+                "{name} uses a disk or an address that {node} does not have",
+                name=resource.metadata.name,
+                node=node,
+            )
+            raise Refused(concat(reason, "; ", _explain_manual_setup(objects.name, node)))
+
+
+def _uses(resource: Resource, vip: pb.VirtualIP) -> bool:
+    """Return whether a resource has the address in its settings, as a cloud's or a routing command does."""
+    pattern = rf"(?<![\w.]){re.escape(vip.spec.address.partition('/')[0])}(?!\w)"
+    return not isinstance(resource, pb.VirtualIP | pb.ConfigFile) and bool(re.search(pattern, str(resource.spec)))
+
+
+def _check_address(group: str, node: SiteNode, left: Sequence[pb.VirtualIP], *, is_needed: bool) -> None:
+    if node.address is not None and not left:
+        raise unneeded_address_error()
+    if (left and is_needed) if node.address is None else not node.is_in_network_of(str(node.address)):
+        raise Refused(
+            msg(
+                "group_sites.address_required",
+                "{node} is outside the network of {address}; choose an unused address in its own network, and run "
+                "'hasys member include {node} {group} --site-address {site}=ADDRESS/PREFIX'",
+                node=node.name,
+                address=node.address or left[0].spec.address,
+                group=group,
+                site=node.site,
+            )
+        )
+
+
+def unneeded_address_error() -> Refused:
+    return Refused(
+        msg(
+            "group_sites.address_unneeded",
+            "{option} applies to one group at a time, and only to its first node at a site with another network",
+            option=OPTION,
+        )
+    )
+
+
+def check_has_addresses(objects: GroupObjects, site: str, site_addresses: Sequence[str]) -> None:
+    """Refuse new addresses for a group that is already at the site. A repeated command names the existing one."""
+    present = {ip_interface(r.spec.address) for r in objects.resources if isinstance(r, pb.VirtualIP)}
+    if any(parse_site_address(option, [site or "first"])[1] not in present for option in site_addresses):
+        raise unneeded_address_error()
+
+
+def _explain_manual_setup(group: str, node: str) -> str:
+    return msg(
+        "member_workflow.first_node_at_site",
+        "group {group} has no node at the site of {node} yet; see 'hasys docs disaster-recovery'",
+        group=group,
+        node=node,
+    )
