@@ -111,6 +111,16 @@ class Software:
 
 
 @dataclass(frozen=True, slots=True)
+class Database:
+    """What a new PostgreSQL cluster takes from that of the source."""
+
+    settings: Mapping[str, str]
+    initdb: str = ""
+    """The program that creates the cluster, if it is a plain data directory."""
+    user: str = "postgres"
+
+
+@dataclass(frozen=True, slots=True)
 class Blueprint:
     """Everything that a Standby compares itself with."""
 
@@ -125,7 +135,7 @@ class Blueprint:
     alternatives: Mapping[str, str] = field(default_factory=dict)
     settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """The comparison's facts about the machine, such as its locales, by key."""
-    database_ports: Mapping[str, str] = field(default_factory=dict)
+    databases: Mapping[str, Database] = field(default_factory=dict)
     managed_paths: tuple[str, ...] = ()
     """The paths that existing groups replicate."""
     managed_units: tuple[str, ...] = ()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ from hasys.comparison.examination import Examiner
 from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import NodeFact, assess
 from hasys.node.preparation.blueprint import Blueprint
+from hasys.node.preparation.databases import plan_database
 from hasys.util import commands, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file, replace_symlink
 
@@ -35,7 +36,9 @@ def is_setting(key: str) -> bool:
     return is_kernel_limit or key.startswith(("locale:", "system:", "sysctl:", "host:", "mount:"))
 
 
-def plan_settings(blueprint: Blueprint, examiner: Examiner, node: str, *, installs_packages: bool) -> SettingsPlan:
+def plan_settings(
+    blueprint: Blueprint, examiner: Examiner, node: str, *, installs_packages: bool, new_packages: Collection[str]
+) -> SettingsPlan:
     """Plan the changes. One that affects every program is made only on a node that runs no group."""
     plan, is_idle = SettingsPlan(), node not in blueprint.busy_nodes
     for key, wanted in blueprint.settings.items():
@@ -69,11 +72,8 @@ def plan_settings(blueprint: Blueprint, examiner: Examiner, node: str, *, instal
         if is_idle and is_master and is_available and link.is_symlink() and os.readlink(link) != target:
             step = msg("preparation.alternative", "select {path} as {name}", path=target, name=name)
             plan.actions[step] = partial(_select_alternative, name, target)
-    for name, port in blueprint.database_ports.items():
-        if not Path("/etc/postgresql", name, "postgresql.conf").exists():
-            step = msg("preparation.database", "create the empty PostgreSQL cluster {name}", name=name)
-            options = ("--start-conf=manual", *([f"--port={port}"] if port.isdecimal() else []))
-            plan.actions[step] = partial(_run, "pg_createcluster", *options, *name.split("/"))
+    for name, database in blueprint.databases.items():
+        plan.actions.update(plan_database(name, database, new_packages))
     return plan
 
 

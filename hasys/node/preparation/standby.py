@@ -67,7 +67,13 @@ class Gap:
 
     @cached_property
     def settings(self) -> SettingsPlan:
-        return plan_settings(self._blueprint, self._examiner, self._config.name, installs_packages=bool(self.packages))
+        return plan_settings(
+            self._blueprint,
+            self._examiner,
+            self._config.name,
+            installs_packages=bool(self.packages),
+            new_packages=self.new_packages,
+        )
 
     @cached_property
     def fingerprint(self) -> str:

@@ -26,11 +26,11 @@ from hasys.model.preparation import Needs
 from hasys.model.protected_paths import check_replicable_path, is_within
 from hasys.node.preparation import accounts, apt, images, machine_settings, package_units
 from hasys.node.preparation.blueprint import Account, Blueprint, Software
+from hasys.node.preparation.databases import describe_database
 from hasys.node.preparation.entries import CONFIG_TREES, Files, list_own_paths, open_examiner
 from hasys.node.preparation.file_survey import FileSurvey
 from hasys.node.preparation.inventory import Inventory, read_inventory, read_platform
 from hasys.node.preparation.package_choice import choose_packages, list_unrelated, split_name
-from hasys.node.protection.programs import query
 from hasys.resources.registry import implementation_of
 from hasys.util import systemd
 from hasys.util.files import read_or_empty
@@ -76,6 +76,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
     mirrored = _add_paths(files, needs, names, examiner.machine)
     for path in (*differing["file"], *differing["program"], *differing["library"]):
         files.add_exactly(path)
+    databases = {name: describe_database(name, files) for name in needs.databases}
     used = {*needs.packages, *_split_keys(found.discovered)["package"]}
     if names["locale"]:
         used.update(name for name in inventory.packages if _LOCALE_PACKAGE.fullmatch(name))
@@ -93,11 +94,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
         mirrored=tuple(mirrored),
         alternatives=files.alternatives,
         settings={key: dict(found.facts[key].attributes) for key in keys if machine_settings.is_setting(key)},
-        database_ports={
-            name: query("pg_conftool", "--short", *name.split("/"), "show", "port").strip()
-            for name in needs.databases
-            if not name.startswith("/")
-        },
+        databases=databases,
         images=images.read_ids({*needs.images, *names["image"]}),
         managed_paths=managed,
         managed_units=tuple(obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")),
