@@ -19,12 +19,12 @@ from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
 from hasys.cli.commands.diff_fix import confirm_plan
-from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.site_address_option import site_address_option
 from hasys.config import SAFE, Member, NodeConfig, endpoint
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load

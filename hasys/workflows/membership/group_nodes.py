@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Resource, ref_of, unwrap_resource, wrap
+from hasys.api.schema.kinds import Resource, ref_of, resource_kind, unwrap_resource, wrap
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.config.member_conversion import member_from_proto
 from hasys.conversion.placement_input import group_of
@@ -104,7 +104,7 @@ async def edit_group(
         if remove:
             check_can_lose_node(objects, remove)
         if add and add not in node_names(objects.group):
-            if interfaces is None and any(_virtual_ips(objects)):
+            if interfaces is None and list_virtual_ips(objects):
                 interfaces = await query_interfaces(client, add)
             add_node(objects, add, like, interfaces or {}, priority)
         if remove:
@@ -166,7 +166,7 @@ def add_node(objects: GroupObjects, node: str, like: str, interfaces: Interfaces
 
     Raises :class:`Refused` if the node has no interface for a virtual IP.
     """
-    for vip in _virtual_ips(objects):
+    for vip in list_virtual_ips(objects):
         spec = vip.spec
         if not applies_to_node(spec, like):
             continue
@@ -184,6 +184,16 @@ def add_node(objects: GroupObjects, node: str, like: str, interfaces: Interfaces
     entry.name, entry.priority = node, template.priority if priority is None else priority
 
 
+def derive_virtual_ip(objects: GroupObjects, original: Resource, name: str, address: str, node: str) -> Resource:
+    """Return a virtual IP that takes the place of ``original`` on ``node``, and make the objects refer to both."""
+    for resource in objects.resources:
+        for names in (resource.spec.after, resource_kind(resource).published_addresses(resource)):
+            if original.metadata.name in names:
+                names.append(name)
+    spec = pb.VirtualIPSpec(address=address, nodes=[node], after=original.spec.after)
+    return pb.VirtualIP(metadata=pb.Metadata(name=name, group=objects.name), spec=spec)
+
+
 def remove_node(objects: GroupObjects, node: str) -> None:
     """Remove ``node`` from the objects. A ``firstCopy`` that names it changes to a node that has the current data.
 
@@ -193,7 +203,7 @@ def remove_node(objects: GroupObjects, node: str) -> None:
         if getattr(resource.spec, _FIRST_COPY, "") == node:
             holders = [holder for holder in _current_nodes(objects.data[resource.metadata.name]) if holder != node]
             setattr(resource.spec, _FIRST_COPY, holders[0] if holders else "")
-    for vip in _virtual_ips(objects):
+    for vip in list_virtual_ips(objects):
         if list(vip.spec.nodes) == [node]:
             raise Refused(
                 msg(
@@ -253,8 +263,8 @@ def _current_nodes(data: ReplicatedData) -> list[str]:
     return [node for node in data.current_nodes if data.group.find_candidate(node)]
 
 
-def _virtual_ips(objects: GroupObjects) -> Iterator[pb.VirtualIP]:
-    return (resource for resource in objects.resources if isinstance(resource, pb.VirtualIP))
+def list_virtual_ips(objects: GroupObjects) -> list[pb.VirtualIP]:
+    return [resource for resource in objects.resources if isinstance(resource, pb.VirtualIP)]
 
 
 def _choose_interface(vip: pb.VirtualIP, node: str, usual: str, interfaces: Interfaces) -> str:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ipaddress import ip_interface
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Resource, wrap
+from hasys.api.schema.kinds import Resource, resource_kind, wrap
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -19,6 +19,8 @@ from hasys.workflows.membership.group_nodes import (
     GroupObjects,
     Interfaces,
     add_node,
+    derive_virtual_ip,
+    list_virtual_ips,
     node_names,
     query_interfaces,
     update_group,
@@ -70,13 +72,14 @@ async def extend_to_site(client: Client, group: str, node: SiteNode, *, dry_run:
 def with_site(objects: GroupObjects, node: SiteNode) -> GroupObjects:
     """Edit the objects, and return them together with the site's virtual IP. Raises :class:`Refused`."""
     group, preferred = objects.group, max(objects.group.spec.nodes, key=lambda entry: entry.priority).name
-    addresses = [r for r in objects.resources if isinstance(r, pb.VirtualIP) and applies_to_node(r.spec, preferred)]
+    addresses = [vip for vip in list_virtual_ips(objects) if applies_to_node(vip.spec, preferred)]
     # After a merge, the group also has the addresses of its former parts.
     addresses.sort(key=lambda vip: vip.metadata.name != f"{objects.name}-ip")
     usable = [vip for vip in addresses if vip.spec.bgp or node.is_in_network_of(vip.spec.address)]
     left = [vip for vip in addresses if vip not in usable]
-    _check_portable(objects, node.name, left)
-    _check_address(objects.name, node, left, is_needed=not usable)
+    lacking = [vip.spec.address for vip in left]
+    _check_portable(GroupObjects(group, [r for r in objects.resources if r not in addresses]), node.name, lacking)
+    _check_address(objects.name, node, lacking, is_needed=not usable)
     for vip in left:
         vip.spec.nodes[:] = list(vip.spec.nodes) or node_names(group)
     add_node(GroupObjects(group, usable), node.name, preferred, node.interfaces, priority=0)
@@ -86,18 +89,12 @@ def with_site(objects: GroupObjects, node: SiteNode) -> GroupObjects:
     return GroupObjects(group, [*objects.resources, _add_address(objects, left[0], node)])
 
 
-def _add_address(objects: GroupObjects, original: pb.VirtualIP, node: SiteNode) -> pb.VirtualIP:
+def _add_address(objects: GroupObjects, original: Resource, node: SiteNode) -> Resource:
     """Return the virtual IP that takes the place of ``original`` at the site, and make the other objects use it."""
     name = f"{original.metadata.name}-{node.site}"
     if any(resource.metadata.name == name for resource in objects.resources):
         raise Refused(_explain_manual_setup(objects.name, node.name))
-    spec = pb.VirtualIPSpec(address=str(node.address), nodes=[node.name], after=original.spec.after)
-    added = pb.VirtualIP(metadata=pb.Metadata(name=name, group=objects.name), spec=spec)
-    for resource in objects.resources:
-        if original.metadata.name in resource.spec.after:
-            resource.spec.after.append(name)
-        if isinstance(resource, pb.DnsName) and original.metadata.name in resource.spec.addresses:
-            resource.spec.addresses.append(name)
+    added = derive_virtual_ip(objects, original, name, str(node.address), node.name)
     if (module := objects.group.spec.module).name:  # An upgrade of the module then renders the same address.
         others = [item for item in module.answers.get(SITE_ADDRESS_KEY, "").split() if item.split("=")[0] != node.site]
         module.answers[SITE_ADDRESS_KEY] = " ".join((*others, f"{node.site}={node.address}"))
@@ -106,12 +103,12 @@ def _add_address(objects: GroupObjects, original: pb.VirtualIP, node: SiteNode) 
     return added
 
 
-def _check_portable(objects: GroupObjects, node: str, left: Sequence[pb.VirtualIP]) -> None:
+def _check_portable(objects: GroupObjects, node: str, left: Sequence[str]) -> None:
     """Refuse a group that would not start at the site, where it lacks its disks and the addresses ``left``."""
     if objects.group.spec.mode == pb.GroupSpec.Farm:
         raise Refused(_explain_manual_setup(objects.name, node))
     for resource in objects.resources:
-        if isinstance(resource, pb.SharedDisk | pb.ReplicatedVolume) or any(_uses(resource, vip) for vip in left):
+        if resource_kind(resource).is_bound_to_site or any(_uses(resource, address) for address in left):
             reason = msg(
                 "group_sites.bound_to_site",
                 "{name} uses a disk or an address that {node} does not have",
@@ -121,13 +118,13 @@ def _check_portable(objects: GroupObjects, node: str, left: Sequence[pb.VirtualI
             raise Refused(concat(reason, "; ", _explain_manual_setup(objects.name, node)))
 
 
-def _uses(resource: Resource, vip: pb.VirtualIP) -> bool:
+def _uses(resource: Resource, address: str) -> bool:
     """Return whether a resource has the address in its settings, as a cloud's or a routing command does."""
-    pattern = rf"(?<![\w.]){re.escape(vip.spec.address.partition('/')[0])}(?!\w)"
-    return not isinstance(resource, pb.VirtualIP | pb.ConfigFile) and bool(re.search(pattern, str(resource.spec)))
+    pattern = rf"(?<![\w.]){re.escape(address.partition('/')[0])}(?!\w)"
+    return bool(re.search(pattern, str(resource.spec)))
 
 
-def _check_address(group: str, node: SiteNode, left: Sequence[pb.VirtualIP], *, is_needed: bool) -> None:
+def _check_address(group: str, node: SiteNode, left: Sequence[str], *, is_needed: bool) -> None:
     if node.address is not None and not left:
         raise unneeded_address_error()
     if (left and is_needed) if node.address is None else not node.is_in_network_of(str(node.address)):
@@ -137,7 +134,7 @@ def _check_address(group: str, node: SiteNode, left: Sequence[pb.VirtualIP], *, 
                 "{node} is outside the network of {address}; choose an unused address in its own network, and run "
                 "'hasys member include {node} {group} --site-address {site}=ADDRESS/PREFIX'",
                 node=node.name,
-                address=node.address or left[0].spec.address,
+                address=node.address or left[0],
                 group=group,
                 site=node.site,
             )
@@ -156,7 +153,7 @@ def unneeded_address_error() -> Refused:
 
 def check_has_addresses(objects: GroupObjects, site: str, site_addresses: Sequence[str]) -> None:
     """Refuse new addresses for a group that is already at the site. A repeated command names the existing one."""
-    present = {ip_interface(r.spec.address) for r in objects.resources if isinstance(r, pb.VirtualIP)}
+    present = {ip_interface(vip.spec.address) for vip in list_virtual_ips(objects)}
     if any(parse_site_address(option, [site or "first"])[1] not in present for option in site_addresses):
         raise unneeded_address_error()
 

@@ -132,6 +132,10 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
     has_replicas: bool = False
     """Whether each node has a replica that a monitor of type ``copy`` can watch."""
+    is_bound_to_site: bool = False
+    """Whether its storage must be set up by hand on a node at another site."""
+    published_addresses: Callable[[ResourceT], MutableSequence[str]] = lambda resource: []
+    """Return the field that selects some of the group's virtual IPs by name."""
     handover_needs_leader: bool = False
     """Whether a failed Active of a pair must keep the resource's group while there is no leader."""
 

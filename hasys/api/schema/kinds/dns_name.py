@@ -61,4 +61,5 @@ KIND = ResourceKind[pb.DnsName](
         Column("DNS NAME", lambda dns_name: dns_name.spec.name),
         Column("SERVERS", lambda dns_name: ",".join(dns_name.spec.servers)),
     ),
+    published_addresses=lambda resource: resource.spec.addresses,
 )

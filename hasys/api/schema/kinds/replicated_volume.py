@@ -26,4 +26,5 @@ KIND = ResourceKind[pb.ReplicatedVolume](
         Column("DEVICE", lambda volume: volume.spec.device),
         Column("MOUNTPOINT", lambda volume: volume.spec.mount_point),
     ),
+    is_bound_to_site=True,
 )

@@ -20,4 +20,5 @@ KIND = ResourceKind[pb.SharedDisk](
     editable=("checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
     unmount_timeout=lambda disk: duration_field_seconds(disk.spec, "unmount_timeout"),
     columns=(Column("DEVICE", lambda disk: disk.spec.device), Column("MOUNTPOINT", lambda disk: disk.spec.mount_point)),
+    is_bound_to_site=True,
 )

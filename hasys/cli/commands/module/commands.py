@@ -21,10 +21,10 @@ from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_o
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.site_address_option import site_address_option
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused

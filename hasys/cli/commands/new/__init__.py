@@ -13,7 +13,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
-from hasys.cli.commands.new.site_address_option import site_address_option
+from hasys.cli.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address

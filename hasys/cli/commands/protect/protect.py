@@ -17,13 +17,13 @@ from hasys.cli.commands.module import parameters
 from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
 from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.commands.protect import addition, flow, jobs, later_proof, proposal, selection
 from hasys.cli.commands.protect.directory_checks import with_directory_obstacles
 from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import translate
+from hasys.cli.site_address_option import site_address_option
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.compose import LAYER_PATH

@@ -1,4 +1,4 @@
-"""The ``--site-address`` option of the commands that create a group."""
+"""The ``--site-address`` option of the commands that create a group or extend it to a site."""
 
 from __future__ import annotations
 
