@@ -260,7 +260,7 @@ many-groups: test-setup  ## suite: 256 groups, and the loss of the node that run
 	@$(BIN)/pytest -q -s tests/e2e/failover/test_many_groups.py $(ARGS)
 
 upgrade: test-setup  ## suite: rolling upgrade with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
-	@$(BIN)/pytest -q -s tests/e2e/upgrade/test_upgrade.py tests/e2e/upgrade/test_upgrade_data.py $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/upgrade $(ARGS)
 
 etcd: test-setup  ## suite: etcd as the store: engine, simulation, commands, linearizability, faults and migration (root, long)
 	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/integration/cli/test_etcd.py \
