@@ -32,6 +32,7 @@ from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
 from hasys.model.placement_records import ResourceState
+from hasys.model.scheduled_jobs import MAX_REPORTED_RUNS, is_job_name
 from hasys.v1 import objects_pb2 as pb
 
 RUN_TIMEOUT_SECONDS = 60.0
@@ -245,6 +246,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         degraded=status.degraded,
         is_disk=None not in (resource_kind(stored).unmount_timeout, resource_kind(stored).mount_point),
         move_blocker=restore_codes(status.move_blocker, status.codes) or compat.parse_move_blocker(status.message),
+        running_jobs=tuple(filter(is_job_name, status.running_jobs[:MAX_REPORTED_RUNS])),
     )
 
 
@@ -290,6 +292,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         at=spec.at.seconds,
         until=spec.until.seconds,
         cancels=spec.cancels,
+        job_wait=spec.job_wait.seconds,
         is_internal=spec.internal and spec.type in (pb.OperationSpec.Run, pb.OperationSpec.Cancel),
     )
 

@@ -188,6 +188,7 @@ class Resource:
     """Whether the resource is a mounted block device."""
     move_blocker: str = ""
     """Why this running disk could not be unmounted for a move, or "" if it could."""
+    running_jobs: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
@@ -455,6 +456,11 @@ class Group:
         return join_texts(
             "; ", (r.move_blocker for r in self.resources if r.move_blocker and self.is_resource_report_current(r))
         )
+
+    @property
+    def running_jobs(self) -> list[str]:
+        """The scheduled jobs that had a run in progress at the holder's last report."""
+        return [job for r in self.resources for job in r.running_jobs if self.is_resource_report_current(r)]
 
     def find_candidate(self, node: str) -> Candidate | None:
         return next((c for c in self.candidates if c.node == node), None)

@@ -56,6 +56,17 @@ class CronLine:
         """Everything that decides when and how the job runs."""
         return *self.head.split(), self.command, *(f"{k}={v}" for k, v in sorted(self.environment.items()))
 
+    def split_input(self) -> tuple[str, str]:
+        """Return what the shell gets as its command and as its input, which follows an unescaped percent sign."""
+        parts = [""]
+        for piece in re.findall(r"\\?.", self.command):
+            if piece == "%":
+                parts.append("")
+            else:
+                parts[-1] += "%" if piece == "\\%" else piece
+        text = "\n".join(parts[1:])
+        return parts[0], text and text.removesuffix("\n") + "\n"
+
     def fits_gate(self, group: str) -> bool:
         return len(self.render(group).encode(errors="replace")) - len(self.head) <= MAX_COMMAND_BYTES
 

@@ -824,10 +824,11 @@ _REASONS = (
         advice="Correct the content and apply it again.",
     ),
     EventReason(
-        "JobInterrupted", W, "{resource} on {node} ended a scheduled job that was running: {cause}",
-        meaning="The group stopped or moved during the run. The event names the job's programs. No node repeats the "
-        "run.",
-        advice="Check the job's output, which may be incomplete, and run the job again on the Active if necessary.",
+        "JobInterrupted", W, "a scheduled job of {group} was not seen to finish on {node}: {cause}",
+        meaning="The group stopped, moved or lost its node during the run. A node that was lost may still have "
+        "finished it. No node repeats the run by itself.",
+        advice="Check the job's output, which may be incomplete. If necessary, repeat the job with the command in the "
+        "event.",
     ),
     EventReason(
         "ServerLeftOut", W, "{resource} on {node} stopped sending new clients to a server: {cause}",

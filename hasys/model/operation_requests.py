@@ -71,6 +71,8 @@ class Operation:
     """For ``PAUSE``, the time at which the pause expires, in seconds since 1970."""
     cancels: str = ""
     """For ``CANCEL``, the scheduled operation to cancel."""
+    job_wait: int = 0
+    """For ``SWITCHOVER`` and ``DRAIN``, the longest time in seconds to wait for running scheduled jobs."""
     is_internal: bool = False
     """For ``RUN`` and ``CANCEL``, whether hasys itself has requested it and not an operator."""
     denied: str = ""

@@ -336,6 +336,10 @@ class OperationRecord:
     """The outcome of the operation."""
     duration: float = 0.0
     """The total duration in seconds."""
+    job_wait_until: int = 0
+    """The latest end of the current wait for scheduled jobs, in seconds since 1970, or 0."""
+    job_wait_node: str = ""
+    """The node for whose scheduled jobs a pending operation waits or has waited."""
 
     @property
     def is_running(self) -> bool:

@@ -8,10 +8,15 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from hasys.model.advised_commands import shell_word
+from hasys.model.coded_messages import msg
+
 CONFIG_DIR = "/etc/hasys-jobs"
 """Unlike the directories of a node, these two are open to every user, because any user may have a job."""
 RUN_DIR = "/run/hasys-jobs"
 SOCKET_NAME = "hasys-gate.socket"
+RUN_PREFIX = "run-"
+"""With a session ID, the file in which the gate records the user and the command of a run."""
 DROP_IN_NAME = "zzz-hasys-jobs.conf"
 GROUP_VARIABLE = "HASYS_JOB_GROUP"
 SYSTEM_CRONTAB, CRON_DIR, LOGROTATE_DIR = "/etc/crontab", "/etc/cron.d", "/etc/logrotate.d"
@@ -30,6 +35,9 @@ STAMP_PREFIX = "/var/lib/systemd/timers/stamp-"
 GENERATED_PREFIX = "hasys-jobs-"
 JOB_KEY, UNPROTECTED_KEY = "job:", "unprotected-job:"
 """The prefixes of the keys under which the nodes compare the jobs inside and outside a group."""
+MAX_REPORTED_RUNS = 16
+DEFAULT_WAIT_SECONDS = 600.0
+"""The time for which a command lets running jobs delay a planned move."""
 
 _TIMER = re.compile(r"\w[\w:.@\\-]*\.timer", re.ASCII)
 _FILE_NAME = re.compile(r"\w[\w.@+-]*")
@@ -131,3 +139,21 @@ def rotation_timer(group: str) -> str:
 def slice_name(group: str) -> str:
     """Return the slice of the timers' services. A dash would nest it in the slice of another group."""
     return f"system-hasys_jobs_{group.replace('-', '_')}.slice"
+
+
+def describe_interruption(group: str, job: str) -> str:
+    return msg(
+        "jobs.repeat_advice",
+        "{name}; to repeat it, run 'hasys retry {group} {job}'",
+        name=job,
+        group=group,
+        job=shell_word(job),
+    )
+
+
+def describe_unknown_job(group: str, job: str) -> str:
+    return msg("jobs.not_in_group", "group {group} has no job {name}; see 'hasys get jobs'", group=group, name=job)
+
+
+def describe_closed_gate(group: str) -> str:
+    return msg("jobs.gate_closed", "{group} cannot run jobs now; see 'hasys status {group}'", group=group)

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from hasys.model import event_catalog, placement_records
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
+from hasys.model.scheduled_jobs import describe_interruption
 from hasys.placement.decision import Change, Decision, DecisionStep, Event, FenceRequest, RecordWrite
 from hasys.placement.failover_timing_breakdown import fault_duration
 from hasys.placement.node_conditions import NodeCondition, condition_of, node_timeout_start_time
@@ -69,6 +70,10 @@ class DecisionBuilder:
             group = replace(group, seen=replace(group.seen, may_hold=holders))
         self.groups[name] = group
         self._add_steps("Group", name, RecordWrite("Group", name, record))
+        if record.assignment.epoch != before.assignment.epoch and record.assignment.revoked:
+            for job in before.running_jobs:  # A node that is lost or fenced cannot report them.
+                cause = describe_interruption(name, job)
+                self.add_group_event(name, "JobInterrupted", node=before.assignment.node, cause=cause)
 
     def set_group_assignment(self, name: str, assignment: placement_records.Assignment) -> None:
         """Replace the assignment of a group."""
@@ -128,8 +133,11 @@ class DecisionBuilder:
 
     def set_operation_progress(self, operation: Operation, message: str) -> None:
         """Update the progress message of a running operation."""
-        if message != operation.record.message:
-            record = replace(operation.record, message=message)
+        self.set_operation_record(operation, replace(operation.record, message=message))
+
+    def set_operation_record(self, operation: Operation, record: placement_records.OperationRecord) -> None:
+        """Replace the record of an operation whose state stays the same."""
+        if record != operation.record:
             self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
     def finish_operation(self, operation: Operation, succeeded: bool, message: str, epoch: int = 0) -> None:

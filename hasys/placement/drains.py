@@ -37,9 +37,16 @@ def undrain(builder: DecisionBuilder, op: Operation) -> str:
     node = builder.nodes[op.node]
     if node.is_leaving:
         builder.set_node_record(op.node, replace(node.record, drained=False, shutdown_boot_id=""))
+    for other in builder.view.operations:
+        if other.record.job_wait_until and not other.group and other.node == op.node:
+            builder.finish_operation(other, False, _describe_cancellation(op.node))
     builder.add_node_event(op.node, "NodeUndrained", actor=op.actor, cause=op.cause)
     builder.finish_operation(op, True, msg("placement.undrained", "{node} can take groups again", node=op.node))
     return ""
+
+
+def _describe_cancellation(node: str) -> str:
+    return msg("placement.drain_cancelled", "{node} was undrained before the drain finished", node=node)
 
 
 def groups_on_node(builder: DecisionBuilder, node: str) -> list[Group]:
@@ -64,9 +71,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """Finish a drain when the node is empty, when a group cannot move, or when the deadline has passed."""
     node = builder.nodes[op.node]
     if not node.is_leaving:
-        builder.finish_operation(
-            op, False, msg("placement.drain_cancelled", "{node} was undrained before the drain finished", node=op.node)
-        )
+        builder.finish_operation(op, False, _describe_cancellation(op.node))
         return
     remaining = groups_on_node(builder, op.node)
     if not remaining:

@@ -23,6 +23,7 @@ from hasys.placement import (
     fencing,
     group_dependencies,
     group_rules,
+    job_waits,
     maintenance,
     network_fault_failover,
     node_selection,
@@ -96,11 +97,10 @@ def _must_defer_stop(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
 
 
 def _begin_drain(builder: DecisionBuilder, op: Operation) -> str:
-    return (
-        _KEEP_PENDING
-        if _must_defer_stop(builder, drains.groups_on_node(builder, op.node))
-        else drains.begin(builder, op)
-    )
+    groups = drains.groups_on_node(builder, op.node)
+    if _must_defer_stop(builder, groups) or job_waits.wait(builder, op, op.node, groups):
+        return _KEEP_PENDING
+    return drains.begin(builder, op)
 
 
 def _is_discovering_nodes(builder: DecisionBuilder) -> bool:
@@ -193,6 +193,10 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
     """Begin a graceful move to the named or the best node, and return the reason if it is refused."""
     group = builder.groups[op.group]
     assignment = group.assignment
+    has_left = assignment.node and op.record.job_wait_node not in ("", assignment.node)
+    if has_left and op.node in ("", assignment.node):  # Another move has done the work, and must not be reversed.
+        builder.start_operation(op, assignment.epoch)
+        return ""
     if group.is_moving:
         return _describe_move_in_progress(group)
     if op.node and op.node == assignment.node:
@@ -256,6 +260,8 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             target=target,
         )
     if group.outdated_data_reason(target) and database_eligibility.can_prepare(group, builder.view):
+        if job_waits.wait_for_switchover(builder, op, group):
+            return _KEEP_PENDING
         return pre_switchover_sync.prepare(builder, op, target) or _KEEP_PENDING
     loss = database_eligibility.explain_possible_loss(target, group, builder.view)
     if loss and assignment.node and not is_lost:
@@ -268,7 +274,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
         )
     return (
         _KEEP_PENDING
-        if not is_lost and _must_defer_stop(builder, [group])
+        if job_waits.wait_for_switchover(builder, op, group) or (not is_lost and _must_defer_stop(builder, [group]))
         else _begin_move(builder, op, target, revoke=is_lost)
     )
 

@@ -101,7 +101,8 @@ def renew_destination(builder: DecisionBuilder, name: str, node: str) -> None:
 
 def _is_pending_switchover(builder: DecisionBuilder, other: Operation, op: Operation) -> bool:
     same_group = other.type is OperationType.SWITCHOVER and other.group == op.group
-    return same_group and not other.record.is_running and not scheduled_operations.is_scheduled_later(builder, other)
+    is_ready = not (other.record.is_running or other.record.job_wait_until)
+    return same_group and is_ready and not scheduled_operations.is_scheduled_later(builder, other)
 
 
 def clear(builder: DecisionBuilder, name: str) -> None:

@@ -34,7 +34,7 @@ def is_scheduled_later(builder: DecisionBuilder, op: Operation) -> bool:
 def explain_missed_schedule(builder: DecisionBuilder, op: Operation) -> str:
     """Return why an operation whose time has come must not run, or "" if it may."""
     delay = builder.view.wall_time - op.at
-    if not op.at or delay <= MAX_DELAY_SECONDS:
+    if not op.at or delay <= MAX_DELAY_SECONDS + (op.job_wait if op.record.job_wait_node else 0):
         return op.denied
     return msg(
         "placement.schedule_missed",
@@ -45,7 +45,7 @@ def explain_missed_schedule(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def cancel(builder: DecisionBuilder, op: Operation) -> str:
-    """Cancel a scheduled operation or a rolling restart, and return the reason if that is refused.
+    """Cancel a waiting operation or a rolling restart, and return the reason if that is refused.
 
     Any other operation that has begun can only be superseded by another command. Cancelling a rolling restart spares
     the nodes that it has not reached yet.
@@ -54,7 +54,7 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
     if target is None:
         return msg("placement.cancel_already_finished", "{operation} has already finished", operation=op.cancels)
     if target.type is not OperationType.RESTART and (
-        target.record.is_running or not is_scheduled_later(builder, target)
+        target.record.is_running or not (target.record.job_wait_until or is_scheduled_later(builder, target))
     ):
         return msg("placement.cancel_already_started", "{operation} has already started", operation=op.cancels)
     builder.finish_operation(

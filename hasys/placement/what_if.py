@@ -56,6 +56,7 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     The predictions cover the groups that would move, the operation's own group, and the groups that could not leave a
     node that is being drained.
     """
+    operation = replace(operation, job_wait=0)  # The forecast is about the move that follows the wait.
     view = replace(view, groups={name: _assume_prepared(group, operation, view) for name, group in view.groups.items()})
     view = replace(view, confirms_moves=False)  # Assume that the destination keeps up.
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.

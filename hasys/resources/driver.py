@@ -135,6 +135,8 @@ class ResourceCondition:
     """Why a running disk could not be unmounted for a move. Like ``message``, it lasts until the next update."""
     probing: bool = False
     """Whether a farm's address sends probes although it is not running. It too lasts until the next update."""
+    running_jobs: tuple[str, ...] = ()
+    """The scheduled jobs that have a run in progress. They too last until the next update."""
     commits_waiting_since: float | None = None
     """The monotonic time since which a running resource completes no commit, because it waits for a replica.
 
@@ -225,7 +227,8 @@ class Driver(ABC):
 
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Update the condition, and notify the reconciler if anything changed."""
-        updated = self._condition.with_(state=state, message=message, move_blocker="", probing=False).with_(**changes)
+        updated = self._condition.with_(state=state, message=message, move_blocker="", probing=False, running_jobs=())
+        updated = updated.with_(**changes)
         if updated != self._condition:
             self._condition = updated
             self.context.on_change()

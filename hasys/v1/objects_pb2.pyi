@@ -1901,6 +1901,7 @@ class ResourceStatus(_message.Message):
     DEGRADED_FIELD_NUMBER: _builtins.int
     MOVE_BLOCKER_FIELD_NUMBER: _builtins.int
     PROBING_FIELD_NUMBER: _builtins.int
+    RUNNING_JOBS_FIELD_NUMBER: _builtins.int
     PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -1938,6 +1939,10 @@ class ResourceStatus(_message.Message):
         """For a load balancer: why each server ("192.0.2.11:80") gets no new clients. The value is empty if it gets them."""
 
     @_builtins.property
+    def running_jobs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For ScheduledJobs: the jobs that have a run in progress."""
+
+    @_builtins.property
     def promotion(self) -> Global___Promotion:
         """For a promotable OcfResource. From cluster level 26."""
 
@@ -1961,12 +1966,13 @@ class ResourceStatus(_message.Message):
         degraded: _builtins.bool = ...,
         move_blocker: _builtins.str = ...,
         probing: _builtins.bool | None = ...,
+        running_jobs: _abc.Iterable[_builtins.str] | None = ...,
         promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "probing", b"probing", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "promotion", b"promotion", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "promotion", b"promotion", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
     _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
@@ -6819,6 +6825,7 @@ class OperationSpec(_message.Message):
     AUTHOR_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
     WANTS_REPLY_FIELD_NUMBER: _builtins.int
+    JOB_WAIT_FIELD_NUMBER: _builtins.int
     type: Global___OperationSpec.Type.ValueType
     group: _builtins.str
     node: _builtins.str
@@ -6875,6 +6882,10 @@ class OperationSpec(_message.Message):
         time.
         """
 
+    @_builtins.property
+    def job_wait(self) -> _duration_pb2.Duration:
+        """For Switchover and Drain: the longest time to stay Pending while scheduled jobs run. If absent, they are interrupted."""
+
     def __init__(
         self,
         *,
@@ -6900,10 +6911,11 @@ class OperationSpec(_message.Message):
         author: Global___Author | None = ...,
         internal: _builtins.bool = ...,
         wants_reply: _builtins.bool = ...,
+        job_wait: _duration_pb2.Duration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "author", b"author", "fencing", b"fencing", "lasts", b"lasts", "timeout", b"timeout", "until", b"until"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "author", b"author", "fencing", b"fencing", "job_wait", b"job_wait", "lasts", b"lasts", "timeout", b"timeout", "until", b"until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accept_mixture", b"accept_mixture", "actor", b"actor", "at", b"at", "author", b"author", "by", b"by", "cancels", b"cancels", "command", b"command", "fencing", b"fencing", "force", b"force", "group", b"group", "internal", b"internal", "lasts", b"lasts", "node", b"node", "reason", b"reason", "role", b"role", "step", b"step", "timeout", b"timeout", "type", b"type", "until", b"until", "user", b"user", "wants_reply", b"wants_reply"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accept_mixture", b"accept_mixture", "actor", b"actor", "at", b"at", "author", b"author", "by", b"by", "cancels", b"cancels", "command", b"command", "fencing", b"fencing", "force", b"force", "group", b"group", "internal", b"internal", "job_wait", b"job_wait", "lasts", b"lasts", "node", b"node", "reason", b"reason", "role", b"role", "step", b"step", "timeout", b"timeout", "type", b"type", "until", b"until", "user", b"user", "wants_reply", b"wants_reply"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6959,11 +6971,17 @@ class OperationStatus(_message.Message):
     DURATION_FIELD_NUMBER: _builtins.int
     EPOCH_FIELD_NUMBER: _builtins.int
     RUN_FIELD_NUMBER: _builtins.int
+    JOB_WAIT_UNTIL_FIELD_NUMBER: _builtins.int
+    JOB_WAIT_NODE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Pending | Running | Succeeded | Failed"""
     message: _builtins.str
     epoch: _builtins.int
+    job_wait_until: _builtins.int
+    """While the operation waits for scheduled jobs: the latest end of the wait, in seconds since 1970."""
+    job_wait_node: _builtins.str
+    """While Pending: the node for whose scheduled jobs the operation waits or has waited."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -6986,11 +7004,13 @@ class OperationStatus(_message.Message):
         duration: _duration_pb2.Duration | None = ...,
         epoch: _builtins.int = ...,
         run: Global___RunResult | None = ...,
+        job_wait_until: _builtins.int = ...,
+        job_wait_node: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["duration", b"duration", "finished", b"finished", "run", b"run", "started", b"started"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "duration", b"duration", "epoch", b"epoch", "finished", b"finished", "message", b"message", "run", b"run", "started", b"started", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "duration", b"duration", "epoch", b"epoch", "finished", b"finished", "job_wait_node", b"job_wait_node", "job_wait_until", b"job_wait_until", "message", b"message", "run", b"run", "started", b"started", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS
 from hasys.util.waiting import Attempts
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -88,23 +91,30 @@ async def run_operation(
     that nothing changed, so this function raises ``TimedOut``. The message states what is still in progress, or that
     the result cannot be observed.
 
-    ``on_update`` receives the operation whenever its progress message changes. Only a rolling restart reports progress.
+    ``on_update`` receives the operation whenever its progress message changes. The time in which it waits for
+    scheduled jobs does not count towards ``timeout``.
     """
     latest = await cluster.create_operation(spec)
 
-    async def follow() -> pb.Operation:
+    async def follow(deadline: asyncio.Timeout) -> pb.Operation:
         nonlocal latest
+        was_waiting, previous_message = False, ""
         name = latest.metadata.name
         if latest.status.state in _FINAL_STATES:
             return latest
         async for response in cluster.watch(["Operation"], spec.group):
             for change in response.changes:
                 if change.object.operation.metadata.name == name:
-                    previous_message, latest = latest.status.message, change.object.operation
+                    latest = change.object.operation
                     if latest.status.state in _FINAL_STATES:
                         return latest
                     if latest.status.message not in ("", previous_message):
                         on_update(latest)
+                    previous_message = latest.status.message
+                    if bool(latest.status.job_wait_until) != was_waiting and not deadline.expired():
+                        was_waiting = not was_waiting
+                        wait = spec.job_wait.seconds if was_waiting else 0
+                        deadline.reschedule(asyncio.get_running_loop().time() + wait + timeout)
         raise Refused(
             msg(
                 "operation_wait.watch_ended",
@@ -115,8 +125,8 @@ async def run_operation(
         )
 
     try:
-        async with asyncio.timeout(timeout):
-            return await follow()
+        async with asyncio.timeout(timeout) as deadline:
+            return await follow(deadline)
     except TimeoutError:
         reason = get_prose(latest.status, "message") or await _describe_blocker(cluster, spec.group)
         state = latest.status.state or "Pending"
@@ -152,11 +162,32 @@ async def run_operation(
         ) from None
 
 
-async def run_operation_or_raise(cluster: Client, spec: pb.OperationSpec, timeout: float) -> None:
+async def run_operation_or_raise(
+    cluster: Client, spec: pb.OperationSpec, timeout: float, on_update: Callable[[pb.Operation], None] = lambda _: None
+) -> None:
     """Like :func:`run_operation`, but raise :class:`OperationFailed` unless the operation succeeds."""
-    status = (await run_operation(cluster, spec, timeout)).status
+    status = (await run_operation(cluster, spec, timeout, on_update)).status
     if status.state != "Succeeded":
         raise OperationFailed(get_prose(status, "message"))
+
+
+def with_job_wait(spec: pb.OperationSpec, seconds: float = DEFAULT_WAIT_SECONDS) -> pb.OperationSpec:
+    """Return a copy of the spec that, if it is a planned move, first lets running scheduled jobs finish."""
+    result = pb.OperationSpec()
+    result.CopyFrom(spec)
+    if spec.type in (pb.OperationSpec.Switchover, pb.OperationSpec.Drain) and seconds:
+        result.job_wait.FromSeconds(math.ceil(seconds))
+    return result
+
+
+async def list_interrupted_jobs(cluster: Client, operation: pb.Operation) -> list[str]:
+    """Return the messages about the runs that ended early during an operation, unless no server answers in time."""
+    query = api.EventFilter(reasons=["JobInterrupted"], since=operation.status.started)
+    with contextlib.suppress(HasysError, TimeoutError):
+        async with asyncio.timeout(_DIAGNOSIS_TIMEOUT_SECONDS):
+            events = (obj.event for obj in (await cluster.list("Event", events=query)).objects)
+            return list(dict.fromkeys(get_prose(event, "message") for event in events if event.reason in query.reasons))
+    return []
 
 
 async def wait_for_stop(cluster: Client, group: str, timeout: float) -> None:

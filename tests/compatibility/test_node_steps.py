@@ -38,7 +38,8 @@ RELEASE = "5144097a"
 LATER_STEPS: set[object] = {group_steps.skip_quarantine, pg.repair_settings, volume_steps.stage, volume_steps.commit}
 """The steps that this release does not have."""
 LATER_STEPS |= {
-    getattr(schedule_steps, name) for name in ("take", "list_names", "list_running", "release", "offer", "install")
+    getattr(schedule_steps, name)
+    for name in ("take", "list_names", "list_running", "release", "offer", "install", "repeat")
 }
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
 LATER_STEPS |= {

@@ -33,12 +33,13 @@ _REQUIRED_FIELDS: Mapping[int, tuple[str, ...]] = {
     pb.OperationSpec.Cancel: ("group", "cancels"),
 }
 _TYPE_SPECIFIC_FIELDS: Mapping[
-    Literal["at", "until", "lasts", "cancels"], Sequence[pb.OperationSpec.Type.ValueType]
+    Literal["at", "until", "lasts", "cancels", "job_wait"], Sequence[pb.OperationSpec.Type.ValueType]
 ] = {
     "at": (pb.OperationSpec.Switchover,),
     "until": (pb.OperationSpec.Pause, pb.OperationSpec.Stop),
     "lasts": (pb.OperationSpec.Pause, pb.OperationSpec.Stop),
     "cancels": (pb.OperationSpec.Cancel,),
+    "job_wait": (pb.OperationSpec.Switchover, pb.OperationSpec.Drain),
 }
 MAINTENANCE_TYPES = (pb.OperationSpec.StartMaintenance, pb.OperationSpec.EndMaintenance)
 LOCAL_TYPES = (pb.OperationSpec.Retry, pb.OperationSpec.Start, pb.OperationSpec.Stop, pb.OperationSpec.Restart)

@@ -54,11 +54,11 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "Operation": Fields("metadata spec status"),
     "OperationSpec": Fields(  # The only visible operation that has a command is a drill.
         "type group node step reason role force actor command timeout accept_loss accept_mixture at until lasts "
-        "cancels internal wants_reply",
+        "cancels internal wants_reply job_wait",
         all_groups="author", administrators="user by fencing",
     ),
     "Author": Fields(all_groups="role name certificate person directory_groups"),
-    "OperationStatus": Fields("state message started finished duration epoch run"),
+    "OperationStatus": Fields("state message started finished duration epoch run job_wait_until job_wait_node"),
     "RunResult": Fields("outcome exit_code exited output", administrators="reply"),  # of a drill of visible groups
     "Node": Fields("metadata spec status"),
     "NodeSpec": Fields("role addresses api_port raft_port lease_port drained site copies"),

@@ -44,6 +44,8 @@ class OperationsService:
         spec.CopyFrom(request.spec)
         spec.actor = call.caller.actor
         spec.ClearField("author")
+        if self._machine.cluster_level < cluster_level.APPLICATIONS:
+            spec.ClearField("job_wait")  # No group has scheduled jobs yet.
         if spec.HasField("at") and (author := call.caller.to_author()) is not None:
             spec.author.CopyFrom(author)
         name = generate_operation_name(spec.type, request.request_id)

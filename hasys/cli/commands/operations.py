@@ -9,6 +9,7 @@ from datetime import datetime
 from functools import partial
 
 import click
+from click.core import ParameterSource
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
@@ -21,18 +22,21 @@ from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
-from hasys.cli.output_translation import translate
+from hasys.cli.output_translation import translate, warn
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NoMajority, Refused, Unavailable, Unreached
+from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS, is_job_name
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import tracking
 from hasys.workflows.operations import (
     describe_operation,
+    list_interrupted_jobs,
     run_operation,
+    with_job_wait,
 )
 
 _OperationType = pb.OperationSpec.Type
@@ -43,6 +47,15 @@ _RESTART_TIMEOUT_SECONDS = 90.0
 """Time to wait for the restart of a process to finish."""
 _YES_HELP = "Do not ask for confirmation before overriding the quorum."
 _DRY_RUN_KEY = "hasys.dry_run"
+_STOPPING_TYPES = (_OperationType.Switchover, _OperationType.Drain, _OperationType.Stop, _OperationType.Failover)
+
+_job_wait_option = click.option(
+    "--job-wait",
+    type=DurationParam(),
+    metavar="DURATION",
+    help="How long to wait for running scheduled jobs before the move; 0s interrupts them. Default: 10m, but no "
+    "more than half of a --timeout that you set.",
+)
 
 
 def _operation_options(command: CommandFunction, default_timeout: str = _DEFAULT_TIMEOUT) -> CommandFunction:
@@ -68,6 +81,15 @@ def _is_dry_run() -> bool:
     return bool(click.get_current_context().meta.get(_DRY_RUN_KEY))
 
 
+def _with_job_wait(spec: pb.OperationSpec, job_wait: float | None, timeout: float) -> pb.OperationSpec:
+    if _is_dry_run():
+        return spec
+    if job_wait is None:  # A script that limits the time does not expect the command to take many minutes.
+        is_limited = click.get_current_context().get_parameter_source("timeout") is ParameterSource.COMMANDLINE
+        job_wait = min(timeout / 2, DEFAULT_WAIT_SECONDS) if is_limited else DEFAULT_WAIT_SECONDS
+    return with_job_wait(spec, job_wait)
+
+
 @click.command()
 @click.argument("group", type=GROUP)
 @click.argument("target", metavar="[NODE]", type=NODE, required=False, default="")
@@ -85,9 +107,19 @@ def _is_dry_run() -> bool:
     metavar="TIME",
     help="Schedule the switchover for this time, such as 02:00, 30m (from now) or '2026-12-24 02:00'.",
 )
+@_job_wait_option
 @differences_yes_option
 @_operation_options
-def switchover(group: str, target: str, node: str, at: datetime | None, yes: bool, reason: str, timeout: float) -> None:
+def switchover(
+    group: str,
+    target: str,
+    node: str,
+    at: datetime | None,
+    job_wait: float | None,
+    yes: bool,
+    reason: str,
+    timeout: float,
+) -> None:
     """Move GROUP gracefully to another node.
 
     The group stops on its current node and then starts on the other. The command waits for the result. If the
@@ -99,6 +131,7 @@ def switchover(group: str, target: str, node: str, at: datetime | None, yes: boo
     node = name_from_argument_or_option(target, node)
     spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
     _confirm_differences(spec, yes=yes)
+    spec = _with_job_wait(spec, job_wait, timeout)
     if at is None or _is_dry_run():
         _execute(spec, timeout)
         return
@@ -353,9 +386,10 @@ undrain = _make_single_argument_command(
 
 @click.command()
 @click.argument("node", type=NODE)
+@_job_wait_option
 @differences_yes_option
 @_operation_options
-def drain(node: str, yes: bool, reason: str, timeout: float) -> None:
+def drain(node: str, job_wait: float | None, yes: bool, reason: str, timeout: float) -> None:
     """Move all groups off NODE, and place none there until 'hasys undrain'.
 
     If a group would move to a node that differs in a way that would break the service (see 'hasys diff'), the command
@@ -363,7 +397,7 @@ def drain(node: str, yes: bool, reason: str, timeout: float) -> None:
     """
     spec = pb.OperationSpec(type=_OperationType.Drain, node=node, reason=reason)
     _confirm_differences(spec, yes=yes)
-    _execute(spec, timeout)
+    _execute(_with_job_wait(spec, job_wait, timeout), timeout)
 
 
 def _confirm_differences(spec: pb.OperationSpec, *, yes: bool) -> None:
@@ -387,7 +421,15 @@ def retry(group: str, step: str, reason: str, timeout: float) -> None:
     """Retry the failed resources of GROUP.
 
     With STEP, only that resource is retried. Running resources are not affected.
+
+    If STEP is a scheduled job, such as backup.timer, the job runs once on the Active (administrators only).
     """
+    if is_job_name(step):
+        from hasys.workflows.protection.jobs import repeat_job
+
+        dry_run = _is_dry_run()
+        print_message(run_with_client(lambda cluster: repeat_job(cluster, group, step, dry_run=dry_run)))
+        return
     _execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
 
 
@@ -442,12 +484,34 @@ def _execute(spec: pb.OperationSpec, timeout: float) -> None:
             print_dry_run(spec, describe_operation(spec))
             return
         run = run_even_alone if spec.type in LOCAL_TYPES else run_with_client
-        operation = run(lambda cluster: run_operation(cluster, spec, timeout, print_operation_progress))
-        print_message(format_outcome(spec, operation))
+        print_message(format_outcome(spec, run(lambda cluster: _follow(cluster, spec, timeout))))
+
+
+async def _follow(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
+    operation = await run_operation(cluster, spec, timeout, print_operation_progress)
+    if spec.type in _STOPPING_TYPES and operation.status.HasField("started"):
+        for message in await list_interrupted_jobs(cluster, operation):
+            warn(message)
+    return operation
+
+
+def _describe_job_wait(operation: pb.Operation) -> str:
+    group, node = operation.spec.group, operation.spec.node
+    return msg(
+        "jobs.move_choices",
+        "{message}\nThe service keeps running, and Ctrl-C does not withdraw the move. To interrupt the jobs, run "
+        "'{command} --job-wait 0s'. To withdraw the move, run '{withdrawal}'.",
+        message=get_prose(operation.status, "message"),
+        command=f"hasys switchover {group} {node}".strip() if group else f"hasys drain {node}",
+        withdrawal=f"hasys cancel {operation.metadata.name}" if group else f"hasys undrain {node}",
+    )
 
 
 def print_operation_progress(operation: pb.Operation) -> None:
-    """Print the progress of a rolling restart."""
+    """Print the progress of a rolling restart, or of a move that waits for scheduled jobs."""
+    if operation.status.job_wait_until:
+        warn(_describe_job_wait(operation))
+        return
     print_message(
         msg(
             "cli_restart.progress",

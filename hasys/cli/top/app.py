@@ -11,6 +11,7 @@ from textual.binding import Binding
 from textual.coordinate import Coordinate
 from textual.widgets import DataTable, Footer, Input, Static
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.commands.operations import format_outcome, reword_operation_errors
 from hasys.cli.output.printing import styled_state
@@ -23,7 +24,7 @@ from hasys.cli.top.status_feed import SnapshotFeed
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import describe_operation, run_operation
+from hasys.workflows.operations import describe_operation, run_operation, with_job_wait
 
 _OPERATION_TIMEOUT_SECONDS = 90.0
 """How long to wait for an operation. After that it continues and is reported as in progress."""
@@ -246,9 +247,13 @@ class TopApp(App[None]):
         self._show_status_message(describe_operation(spec) + " ...")
         try:
             with reword_operation_errors(spec):
-                self._show_status_message(
-                    format_outcome(spec, await run_operation(self._cluster, spec, _OPERATION_TIMEOUT_SECONDS))
+                operation = await run_operation(
+                    self._cluster,
+                    with_job_wait(spec),
+                    _OPERATION_TIMEOUT_SECONDS,
+                    lambda update: self._show_status_message(get_prose(update.status, "message")),
                 )
+                self._show_status_message(format_outcome(spec, operation))
         except HasysError as error:
             self._show_status_message(str(error))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -28,7 +27,7 @@ def is_run_of(job: LocalJob, argv: Sequence[str]) -> bool:
     """Return whether a descendant of cron with these arguments runs a job."""
     if job.line is None:
         return job.name in argv
-    command = re.split(r"(?<!\\)%", job.line.command)[0].replace("\\%", "%").strip()
+    command = job.line.split_input()[0].strip()
     # bash replaces itself with a simple command, and the kernel puts a script's interpreter first.
     return command in (" ".join(argv[start:]).strip() for start in range(3))
 

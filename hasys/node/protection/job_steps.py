@@ -20,8 +20,12 @@ from hasys.node.protection.job_runs import list_running
 from hasys.node.protection.job_search import MachineWithReplicas
 from hasys.resources.scheduled_jobs.definitions import Definition, export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.job_files import JobFiles
+from hasys.resources.scheduled_jobs.repetition import start_run
 from hasys.util import dataclass_json
 from hasys.util.offers import DESCRIPTION, Offer
+from hasys.util.waiting import wait_until
+
+_GATE_WAIT_SECONDS = 30.0
 
 
 def get_handlers(config: NodeConfig) -> Handlers:
@@ -33,6 +37,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             schedule_steps.release.handled_by(partial(release, config)),
             schedule_steps.offer.handled_by(partial(_offer, config)),
             schedule_steps.install.handled_by(partial(_install, config)),
+            schedule_steps.repeat.handled_by(partial(_repeat, config)),
         )
     )
 
@@ -56,6 +61,14 @@ def _list_names(config: NodeConfig, group: str) -> list[str]:
 def _list_running(config: NodeConfig, group: str, jobs: list[str]) -> list[str]:
     with _open(config, group) as files:
         return list_running(job for job in files.list_jobs(jobs) if job.is_among(jobs) and job.is_scheduled)
+
+
+def _repeat(config: NodeConfig, group: str, job: str, dry_run: bool) -> str:
+    # The gate opens some seconds after the move that has interrupted the job.
+    if not wait_until(Path(names.open_link(group)).exists, _GATE_WAIT_SECONDS, 0.2):
+        raise Refused(names.describe_closed_gate(group))
+    with _open(config, group) as files:
+        return start_run(files.machine, group, job, dry_run=dry_run)
 
 
 def _offer(config: NodeConfig, group: str, name: str, readers: list[str]) -> None:

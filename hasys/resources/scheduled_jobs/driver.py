@@ -13,6 +13,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds.scheduled_jobs import list_sources, list_timers
+from hasys.comparison.machine import Machine
 from hasys.linux import procfs
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import join_texts, msg
@@ -22,7 +23,7 @@ from hasys.resources.application.graceful_stop import signal_and_wait_for_exit
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.job_cleanup import close_gate
-from hasys.resources.scheduled_jobs import timers
+from hasys.resources.scheduled_jobs import runs, timers
 from hasys.resources.scheduled_jobs.job_files import JobFiles, make_public_directory
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.util.files import replace_symlink
@@ -33,6 +34,8 @@ OPEN_DELAY_SECONDS = 5.0
 """A node whose clock is behind by less than this cannot repeat a run that the previous Active has just started."""
 GATE_START_SECONDS = 60.0
 CHECK_SECONDS = 30.0
+POLL_SECONDS = 1.0
+"""The interval at which the runs in progress are reported."""
 GRACE_SECONDS = 1.0
 """The time in which a run can remove its lock files in a graceful stop."""
 MAX_NAMED_PROGRAMS = 8
@@ -69,6 +72,8 @@ class ScheduledJobsDriver(Driver):
         self._gate = ForegroundService(paths, run)
         self._started: set[str] = set()
         """The timers that were started. One that the administrator stops afterwards stays stopped."""
+        self._activity = runs.Activity()
+        self._running: tuple[str, ...] = ()
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         cgroup = self._paths.cgroup
@@ -85,6 +90,7 @@ class ScheduledJobsDriver(Driver):
         if isinstance(previous, ScheduledJobsDriver):
             self._gate.take_over(previous._gate)
             self._reported_epoch = previous._reported_epoch
+            self._activity, self._running = previous._activity, previous._running
 
     async def run(self) -> None:
         self._report()
@@ -93,18 +99,42 @@ class ScheduledJobsDriver(Driver):
                 if not await self.adopt():
                     await anyio.sleep(OPEN_DELAY_SECONDS)
                     await self._open_gate()
-                self._report(*await self._check_timers())
-                with anyio.move_on_after(CHECK_SECONDS):
-                    await self._gate.wait_for_exit()
+                await self._watch_runs(await self._check_timers())
             except (HasysError, OSError) as error:
                 message = msg("jobs.cannot_run", "the scheduled jobs cannot run: {error}", error=error)
                 self.set_state(State.RUNNING, message, degraded=not self._link.exists())
                 await anyio.sleep(OPEN_DELAY_SECONDS)
 
-    async def stop(self, *, force: bool) -> None:
-        runs = set(self._paths.cgroup.pids()) - {self._paths.load_record().get("pid")}
-        if programs := sorted({info.name for pid in runs if (info := procfs.stat(pid))}):
+    async def _watch_runs(self, problems: list[str]) -> None:
+        """Keep the status current until the timers are due for a check, or the gate has ended."""
+        for _ in range(round(CHECK_SECONDS / POLL_SECONDS)):
+            await self._update_runs()
+            self._report(*problems)
+            with anyio.move_on_after(POLL_SECONDS):
+                await self._gate.wait_for_exit()
+                return
+
+    async def _update_runs(self) -> None:
+        """Name the runs. Those that a fence has killed together with the gate stay listed."""
+        activity = runs.read_activity(self._group)
+        if activity is not None and activity != self._activity:
+            running = await to_thread.run_sync(runs.name_runs, Machine(), self._group, activity, abandon_on_cancel=True)
+            self._activity, self._running = activity, running[: names.MAX_REPORTED_RUNS]
+
+    def _report_interruptions(self) -> None:
+        for job in self._running:
+            self.context.record_event("JobInterrupted", names.describe_interruption(self._group, job))
+        pids = set(self._paths.cgroup.pids()) - {self._paths.load_record().get("pid")}
+        programs = sorted({info.name for pid in pids if (info := procfs.stat(pid))})
+        if programs and not self._running:  # Such as a daemon that a job has started
             self.context.record_event("JobInterrupted", ", ".join(programs[:MAX_NAMED_PROGRAMS]))
+
+    async def stop(self, *, force: bool) -> None:
+        if not force:
+            with anyio.move_on_after(GRACE_SECONDS):  # A disk that hangs must not delay the move.
+                await self._update_runs()
+        self._report_interruptions()
+        self._activity, self._running = runs.Activity(), ()
         await close_gate(self._systemctl, self._group)
         if not force:
             await signal_and_wait_for_exit(self._paths.cgroup, signal.SIGTERM, GRACE_SECONDS)
@@ -112,7 +142,11 @@ class ScheduledJobsDriver(Driver):
 
     def _report(self, *problems: str) -> None:
         sources = ", ".join(list_sources(self._resource))
-        self.set_state(State.RUNNING, join_texts("; ", filter(None, (*problems, sources))), degraded=False)
+        running = (
+            msg("jobs.running_now", "running now: {names}", names=", ".join(self._running)) if self._running else ""
+        )
+        message = join_texts("; ", filter(None, (*problems, running, sources)))
+        self.set_state(State.RUNNING, message, degraded=False, running_jobs=self._running)
 
     async def _open_gate(self) -> None:
         await self.stop(force=True)

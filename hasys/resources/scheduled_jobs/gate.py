@@ -10,11 +10,13 @@ import os
 import socket
 import struct
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from hasys.linux import cgroup, procfs
-from hasys.model.scheduled_jobs import GROUP_VARIABLE, SOCKET_NAME
+from hasys.model.scheduled_jobs import GROUP_VARIABLE, RUN_PREFIX, SOCKET_NAME
 
 IDLE_SECONDS, BUSY_SECONDS = 0.5, 0.1
 """The intervals at which escaped processes are searched, without and with a run in progress."""
@@ -37,6 +39,18 @@ class Gate:
         if uid in (0, int(_read_status(shell)["Uid"][0])) and _was_started_by_cron(shell):
             self._move(shell)
             self.members[shell] = procfs.started_at(shell)
+            with suppress(OSError):  # The job must run even if /run is full.
+                self._record_run(shell)
+
+    def _record_run(self, shell: int) -> None:
+        """Keep the command, which the shell loses when it executes a program. cron gives each run a session."""
+        sessions = list_sessions(pid for pid in cgroup.processes(self._own_cgroup) if pid != shell)
+        for record in Path().glob(f"{RUN_PREFIX}*"):
+            if int(record.name.removeprefix(RUN_PREFIX)) not in sessions:
+                record.unlink()
+        # A script that asks the gate again does not replace the record of its line.
+        with open(f"{RUN_PREFIX}{os.getsid(shell)}", "xb", opener=partial(os.open, mode=0o600)) as file:
+            file.write(_read_status(shell)["Uid"][0].encode() + b"\0" + Path(f"/proc/{shell}/cmdline").read_bytes())
 
     def fetch_escaped(self) -> None:
         """Take back the processes that pam_systemd has moved into a login session, as it does for ``su -``."""
@@ -63,6 +77,15 @@ class Gate:
 
     def _move(self, pid: int) -> None:
         (self._own_cgroup / "cgroup.procs").write_text(str(pid))
+
+
+def list_sessions(pids: Iterable[int]) -> dict[int, list[int]]:
+    """Return those of the processes that still exist, by session ID."""
+    sessions: dict[int, list[int]] = {}
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            sessions.setdefault(os.getsid(pid), []).append(pid)
+    return sessions
 
 
 def _read_status(pid: int) -> dict[str, list[str]]:

@@ -239,7 +239,9 @@ class ViewBuilder:
         self._operation_since = {name: since for name, since in self._operation_since.items() if name in names}
         wall = time.time()
         scheduled = {
-            op.metadata.name for op in operations if op.status.state == "Pending" and op.spec.at.seconds > wall
+            op.metadata.name
+            for op in operations
+            if op.status.state == "Pending" and (op.spec.at.seconds > wall or op.status.job_wait_until)
         }
         return tuple(
             operation_of(op, now)

@@ -148,14 +148,7 @@ async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[s
     present = await call_step(cluster, holder, schedule_steps.list_names(group)) if _find_resource(objects) else []
     known = {*present, *map(names.source_of, present), *list_sources(resource.scheduled_jobs), *spec.ignored}
     if unknown := [name for name in jobs if name not in known]:
-        raise NotFound(
-            msg(
-                "jobs.not_in_group",
-                "group {group} has no job {name}; see 'hasys get jobs'",
-                group=group,
-                name=unknown[0],
-            )
-        )
+        raise NotFound(names.describe_unknown_job(group, unknown[0]))
     nodes = await _reachable_nodes(cluster, group)
     if absent := [node.name for node in (await cluster.get("Group", group)).group.spec.nodes if node.name not in nodes]:
         raise Refused(
@@ -175,6 +168,25 @@ async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[s
     await _apply(cluster, resource, timeout)
     for node in sorted(nodes, key=lambda node: node == holder):
         await call_step(cluster, node, schedule_steps.release(group, list(jobs), holder))
+
+
+async def repeat_job(cluster: Client, group: str, job: str, *, dry_run: bool) -> str:
+    """Start one run of a job on the Active, and return a message that says where."""
+    node = (await cluster.get("Group", group)).group.status.assignment.node
+    if not node:
+        raise Refused(names.describe_closed_gate(group))
+    if not _find_resource(await _list_objects(cluster, group)):
+        raise Refused(names.describe_unknown_job(group, job))
+    unit = await call_step(cluster, node, schedule_steps.repeat(group, job, dry_run))
+    if dry_run:
+        return msg("jobs.would_start", "{name} would run on {node}", name=job, node=node)
+    return msg(
+        "jobs.started",
+        "started {name} on {node}; for its output, run 'journalctl -u {unit}' there",
+        name=job,
+        node=node,
+        unit=unit,
+    )
 
 
 async def has_job_differences(cluster: Client, group: str) -> bool:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.node_steps import job_steps
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
@@ -21,7 +22,7 @@ from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import CallFailed, call_step
-from hasys.workflows.operations import run_operation_or_raise
+from hasys.workflows.operations import run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.rolling import plan as plans
 
@@ -275,7 +276,12 @@ class RollingRunner:
 
     async def _request(self, operation_type: pb.OperationSpec.Type.ValueType) -> None:
         spec = pb.OperationSpec(type=operation_type, node=self.plan.node, reason=_REASON)
-        await run_operation_or_raise(self._cluster, spec, self._timeout)
+        await run_operation_or_raise(
+            self._cluster,
+            with_job_wait(spec),
+            self._timeout,
+            lambda update: self._report(get_prose(update.status, "message")),
+        )
 
     async def _runs_groups(self, node: str) -> bool:
         return _find_node(node, await self._cluster.status()).role != "Witness"

@@ -105,7 +105,9 @@ async def test_switchover_is_confirmed_and_its_result_is_shown() -> None:
         await wait_for_screen(
             pilot, english("cli_operation.done_in", operation="switchover of web to n2", duration="140ms")
         )
-    assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2")]
+    assert fake.operations == [
+        pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2", job_wait={"seconds": 600})
+    ]
 
 
 @pytest.mark.parametrize("keys", [["escape"], ["enter"]])
@@ -149,7 +151,7 @@ async def test_footer_shows_keys_of_focused_table() -> None:
         await wait_for_screen(pilot, english("top.ask_drain", node="n2", note=""))
         await pilot.press("down", "enter")
         await wait_for_screen(pilot, english("cli_operation.done", operation="drain of n2"))
-    assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n2")]
+    assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n2", job_wait={"seconds": 600})]
 
 
 async def test_enter_opens_group_details_and_escape_closes_them() -> None:

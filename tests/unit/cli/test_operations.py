@@ -8,6 +8,7 @@ import pytest
 
 from hasys.api.schema.errors import Fault, Invalid
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.errors import HasysError, NoMajority, TimedOut, Unavailable, Unknown, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -21,8 +22,13 @@ Spec = pb.OperationSpec
 @pytest.mark.parametrize(
     ("command", "spec"),
     [
-        ("switchover web", Spec(type=Spec.Switchover, group="web")),
-        ("switchover web --to n2 --reason patch", Spec(type=Spec.Switchover, group="web", node="n2", reason="patch")),
+        ("switchover web", Spec(type=Spec.Switchover, group="web", job_wait=duration(600))),
+        ("switchover web --timeout 1m", Spec(type=Spec.Switchover, group="web", job_wait=duration(30))),
+        ("drain n1 --timeout 1m --job-wait 2h", Spec(type=Spec.Drain, node="n1", job_wait=duration(7200))),
+        (
+            "switchover web --to n2 --reason patch --job-wait 0s",
+            Spec(type=Spec.Switchover, group="web", node="n2", reason="patch"),
+        ),
         ("failover web --force --to n2", Spec(type=Spec.Failover, group="web", node="n2", force=True)),
         ("resolve web --node n1 --role active", Spec(type=Spec.Resolve, group="web", node="n1", role="active")),
         ("fence-confirm n1 --yes", Spec(type=Spec.FenceConfirm, node="n1")),
@@ -33,7 +39,7 @@ Spec = pb.OperationSpec
         ("resume web", Spec(type=Spec.Resume, group="web")),
         ("retry web", Spec(type=Spec.Retry, group="web")),
         ("retry web web-app", Spec(type=Spec.Retry, group="web", step="web-app")),
-        ("drain n1", Spec(type=Spec.Drain, node="n1")),
+        ("drain n1", Spec(type=Spec.Drain, node="n1", job_wait=duration(600))),
         ("node restart-process n1 guard", Spec(type=Spec.RestartProcess, node="n1", role="guard")),
         ("undrain n1", Spec(type=Spec.Undrain, node="n1")),
     ],

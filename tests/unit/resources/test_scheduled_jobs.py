@@ -22,6 +22,7 @@ from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.job_files import JobFiles
 from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
+from hasys.resources.scheduled_jobs.runs import Activity, name_runs
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.jobs import build_resource
@@ -401,3 +402,20 @@ def test_skipping_a_job_does_not_make_the_others_breaking(n1: Server, n2: Server
     resource = pb.ScheduledJobs(spec={"ignored": ["x.timer"], "crontabs": crontabs})
     requirements = Requirements(SHOP.units, managed_paths=SHOP.directories) + SCHEDULED_JOBS.requirements(resource)
     assert compare(n1, n2, requirements) == ({"unprotected-job:/etc/cron.weekly/new"} if crontabs else set())
+
+
+def test_runs_behind_the_gate_are_named(n1: Server) -> None:
+    add_each_kind(n1)
+    n1.write("/etc/cron.d/dump", "@daily root mysqldump \udcb9\udce9 +\\%F%input\n@daily root mysqldump idle\n")
+    for name in ("earlier", "then"):
+        n1.write(f"/etc/cron.daily/{name}", "#!/bin/sh\ndu /var/www\n")
+    n1.files.take(n1.find().names)
+    activity = Activity(
+        frozenset({"dump.service"}),
+        frozenset({(0, f"{GATE}mysqldump \udcb9\udce9 +%F")}),
+        frozenset({"/etc/hasys-jobs/shop/cron.daily/shop"}),
+    )
+    line = n1.files.crontab("/etc/cron.d/dump").jobs[0]
+    expected = ("dump.timer", f"/etc/cron.d/dump:{line.id}", "/etc/cron.daily/shop", "/etc/cron.daily/then")
+    assert name_runs(n1.files.machine, "shop", activity) == expected
+    assert line.split_input()[1] == "input\n"

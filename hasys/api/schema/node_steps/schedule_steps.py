@@ -35,3 +35,8 @@ def offer(group: str, name: str, readers: list[str]) -> None:
 @step("node service install-jobs", timeout=_TIMEOUT_SECONDS)
 def install(group: str, name: str, source: str) -> None:
     """Replace the definitions of the group's jobs with those that ``source`` offers."""
+
+
+@step("node service repeat-job", timeout=_TIMEOUT_SECONDS)
+def repeat(group: str, job: str, dry_run: bool) -> str:
+    """Start one run of a job, and return the unit in which it runs."""
