@@ -1,7 +1,7 @@
 """The entry point of the drill processes that the agent starts.
 
 ``clone DIRECTORY... --last A,B``
-    Clone the directories, with one pass for each line on standard input. The files A and B are cloned last.
+    Clone the directories, with one pass for each ``ClonePass`` on standard input. The files A and B are cloned last.
 ``play DIRECTORY... --node NAME --groups A,B [--systemd] [--restored JSON]``
     Run the steps. Standard input carries a length and then the objects, and closing it ends the drill.
     ``--systemd`` says that the groups contain systemd units. ``--restored`` maps further directories to the
@@ -25,14 +25,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.drill import namespaces
-from hasys.drill.agent_messages import Cloned, Failure, Finished, send
+from hasys.drill import disk_space, namespaces
+from hasys.drill.agent_messages import Cloned, ClonePass, Failure, Finished, send
 from hasys.linux import syscalls
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 
 MIN_FREE_FRACTION = 0.05
-"""The drill is aborted if less than this fraction of the memory, or of a directory's disk, is free."""
+"""The drill is aborted if less than this fraction of the memory is free."""
 POLL_SECONDS = 1.0
 """The interval between checks of free memory and disk space."""
 _SETUP_NAMESPACES = namespaces.NEWNS | namespaces.NEWCGROUP | namespaces.NEWNET | namespaces.NEWIPC | namespaces.NEWUTS
@@ -71,8 +71,11 @@ def _run_clone(args: argparse.Namespace) -> int:
     _lower_priority(Path(args.cgroup))
     sandbox.restrict_to_directories(args.directories, args.folder)
     clones = [DirectoryClone(path, args.last.split(",") if args.last else ()) for path in args.directories]
-    for _ in sys.stdin:
-        send(Cloned(sum(clone.clone_changed_files() for clone in clones)))
+    for line in sys.stdin:
+        if (kind := ClonePass(line.strip())) is ClonePass.VERIFY:
+            send(Cloned(sum(clone.count_missed_directories() for clone in clones)))
+        else:
+            send(Cloned(sum(clone.clone_changed_files(only_busy=kind is ClonePass.BUSY) for clone in clones)))
     return 0
 
 
@@ -150,8 +153,7 @@ def _find_memory_or_disk_shortage(directories: Sequence[str]) -> str:
     if memory[0] < memory[1] * MIN_FREE_FRACTION:
         return msg("drill_sandbox.low_memory", "the machine is low on memory")
     for path in directories:
-        disk = os.statvfs(path)
-        if disk.f_bavail < disk.f_blocks * MIN_FREE_FRACTION:
+        if disk_space.is_nearly_full(path):
             return msg("drill_sandbox.disk_nearly_full", "the file system of {path} is nearly full", path=path)
     return ""
 

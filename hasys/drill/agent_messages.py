@@ -13,6 +13,16 @@ from hasys.model.value_class import value_class
 from hasys.util import dataclass_json
 
 
+class ClonePass(StrEnum):
+    """The lines with which the agent requests a pass from the clone process."""
+
+    ALL = ""
+    BUSY = "busy"
+    """Skip the directories in which no change has been seen."""
+    VERIFY = "verify"
+    """Copy nothing, and count the skipped directories that have changed."""
+
+
 class Outcome(StrEnum):
     """The outcome of one step."""
 

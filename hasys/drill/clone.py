@@ -1,7 +1,9 @@
 """Clone a directory that keeps changing, in passes that each copy what changed since the previous one.
 
-The final pass requires the directory to be frozen, and is short. On file systems with reflinks (XFS, btrfs), files are
-cloned without copying their data. Changes are detected by ctime, which no program can set.
+The final pass requires the directory to be frozen, and must be short. It can therefore skip the subdirectories in which
+no earlier pass has seen a change. If those are still unchanged after the freeze, they were also unchanged during it.
+Changes are detected by ctime, which no program can set. On file systems with reflinks (XFS, btrfs), files are cloned
+without copying their data.
 """
 
 from __future__ import annotations
@@ -17,15 +19,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from hasys.directories.paths import METADATA_DIR
-from hasys.model.coded_messages import msg
-from hasys.model.data_rate_and_size_units import format_bytes
-from hasys.model.errors import Refused
+from hasys.drill.disk_space import check_space_for_copy
 from hasys.model.value_class import value_class
 
 CLONE_SUBDIR = f"{METADATA_DIR}/drill"
 """The location of the clone inside the directory itself, where it is hidden and on the same file system."""
-RESERVED_FRACTION = 0.1
-"""The fraction of a file system that a full copy must leave free."""
 _FICLONE, _GET_FLAGS, _SET_FLAGS, _NO_COW = 0x40049409, 0x80086601, 0x40086602, 0x00800000
 """Constants from linux/fs.h."""
 _UNSUPPORTED_ERRNOS = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
@@ -62,18 +60,44 @@ class DirectoryClone:
         self._hard_links: dict[int, str] = {}
         """Maps the inode of each file with several hard links to its first name."""
         self._has_reflinks: bool | None = None
+        self._is_first_pass = True
+        self._busy: set[str] = set()
+        """The directories in or below which a later pass has found a change."""
+        self._skipped: list[str] | None = None
+        """The directories that the latest pass has skipped, or None if it was a complete one."""
 
-    def clone_changed_files(self) -> int:
+    def clone_changed_files(self, *, only_busy: bool = False) -> int:
         """Clone the files that have changed since the previous pass, and return their number.
 
-        Raises :class:`Refused` or ``OSError``.
+        With ``only_busy``, the clone is complete only if :meth:`count_missed_directories` returns 0 afterward.
+        Raises ``Refused`` or ``OSError``.
         """
         self._hard_links.clear()
+        self._skipped = [] if only_busy else None
         count = self._clone_directory("", os.lstat(self.path))
+        self._is_first_pass = False
         for name in self._last:
             with suppress(FileNotFoundError):
                 count += self._clone_entry(name, os.lstat(f"{self.path}/{name}"))
         return count
+
+    def count_missed_directories(self) -> int:
+        """Return how many of the skipped directories have changed since they were cloned. Raises ``OSError``."""
+        return sum(not self._is_tree_unchanged(prefix) for prefix in self._skipped or ())
+
+    def _is_tree_unchanged(self, prefix: str) -> bool:
+        return self._matches_source(prefix) and all(
+            self._is_tree_unchanged(f"{prefix}{entry.name}/")
+            if entry.is_dir(follow_symlinks=False)
+            else self._matches_source(f"{prefix}{entry.name}")
+            for entry in list(os.scandir(f"{self.clone_path}/{prefix}"))
+        )
+
+    def _matches_source(self, name: str) -> bool:
+        try:
+            return self._has_version(name, os.lstat(f"{self.path}/{name}".rstrip("/")))
+        except (FileNotFoundError, NotADirectoryError):
+            return False
 
     def _clone_directory(self, prefix: str, info: os.stat_result) -> int:
         source, target, count = f"{self.path}/{prefix}", f"{self.clone_path}/{prefix}", 0
@@ -86,21 +110,34 @@ class DirectoryClone:
                 _remove(f"{target}{name}")
             for name, entry in entries.items():
                 with suppress(FileNotFoundError):
-                    # The frozen pass visits every file, so an unchanged one must cost only this system call.
+                    # A frozen pass may visit every file, so an unchanged one must cost only this system call.
                     path, found = f"{prefix}{name}", entry.stat(follow_symlinks=False)
                     if is_directory.get(name) and stat.S_ISDIR(found.st_mode):
-                        count += self._clone_directory(f"{path}/", found)
+                        count += self._update_subdirectory(f"{path}/", found)
                     elif is_directory.get(name) is not False or not self._is_unchanged(path, found):
                         count += self._clone_entry(path, found)
             if has_changed or count:
                 _copy_attributes(source, target, info)
+                self._mark_busy(prefix)
             self._record_cloned_version(prefix, version)
         return count
 
+    def _update_subdirectory(self, prefix: str, info: os.stat_result) -> int:
+        if self._skipped is None or prefix in self._busy or not self._has_version(prefix, info):
+            return self._clone_directory(prefix, info)
+        self._skipped.append(prefix)
+        return 0
+
+    def _mark_busy(self, prefix: str) -> None:
+        if not self._is_first_pass:
+            self._busy.update(prefix[: index + 1] for index, character in enumerate(prefix) if character == "/")
+
     def _is_unchanged(self, name: str, info: os.stat_result) -> bool:
         """Return whether a file was cloned in this version. One with hard links is examined in every pass."""
-        known = self._cloned.get(name)
-        if known is None or info.st_nlink > 1:
+        return info.st_nlink <= 1 and self._has_version(name, info)
+
+    def _has_version(self, name: str, info: os.stat_result) -> bool:
+        if (known := self._cloned.get(name)) is None:
             return False
         return (known.inode, known.ctime_ns, known.size) == (info.st_ino, info.st_ctime_ns, info.st_size)
 
@@ -120,9 +157,7 @@ class DirectoryClone:
             return self._clone_directory(f"{name}/", info)
         first_name = self._hard_links.setdefault(info.st_ino, name) if info.st_nlink > 1 else name
         if first_name != name:
-            _remove(target)
-            os.link(f"{self.clone_path}/{first_name}", target, follow_symlinks=False)
-            return 0
+            return self._link(first_name, name)
         if self._cloned.get(name) == version and os.path.lexists(target):
             return 0
         if kind == stat.S_IFREG:
@@ -136,6 +171,15 @@ class DirectoryClone:
         _copy_attributes(source, target, info)
         self._record_cloned_version(name, version)
         return 1
+
+    def _link(self, first_name: str, name: str) -> int:
+        """Give a cloned file a further name, and return 1 if the file of that name has changed."""
+        _remove(f"{self.clone_path}/{name}")
+        os.link(f"{self.clone_path}/{first_name}", f"{self.clone_path}/{name}", follow_symlinks=False)
+        before, version = self._cloned.pop(name, None), self._cloned.get(first_name)
+        if version is not None:
+            self._cloned[name] = version
+        return int(version is None or version != before)
 
     def _record_cloned_version(self, name: str, version: _FileVersion) -> None:
         """Record the cloned version of a file, unless it changed too recently. Directory names end with a slash."""
@@ -156,7 +200,7 @@ class DirectoryClone:
                     return
                 if info.st_size and self._has_reflinks is None:
                     self._has_reflinks = False
-                    self._check_free_space()
+                    check_space_for_copy(self.path, sum(_allocated_sizes(self.path)))
                 _copy_sparse(source_file.fileno(), target_fd)
             finally:
                 os.close(target_fd)
@@ -175,21 +219,6 @@ class DirectoryClone:
                 self._has_reflinks = True
                 return True
         return False
-
-    def _check_free_space(self) -> None:
-        """Raise :class:`Refused` if there is not enough free space for a full copy."""
-        needed, disk = sum(_allocated_sizes(self.path)), os.statvfs(self.path)
-        free = disk.f_bavail * disk.f_frsize - int(disk.f_blocks * disk.f_frsize * RESERVED_FRACTION)
-        if needed > free:
-            raise Refused(
-                msg(
-                    "drill_sandbox.no_space_for_clone",
-                    "{path}: cannot copy {size} and still leave 10% of the disk free; on XFS and btrfs a clone "
-                    "needs no extra space",
-                    path=self.path,
-                    size=format_bytes(needed),
-                )
-            )
 
 
 def remove_clone(path: str) -> None:

@@ -27,6 +27,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
 from hasys.conversion.records import replica_record_of
 from hasys.drill import agent_messages
+from hasys.drill.agent_messages import ClonePass
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
@@ -50,8 +51,8 @@ log = logging.getLogger(__name__)
 
 DIRECTORY_NAME = "drill"
 """The name of the drill's cgroup, and of its directory below the node's run directory."""
-MAX_CLONE_ATTEMPTS = 5
-"""The number of attempts to clone directories that keep changing."""
+FROZEN_PASSES = (ClonePass.BUSY, ClonePass.ALL) * 4
+"""The final pass of each attempt to clone directories. One kind suits many files, and the other scattered changes."""
 CLEANUP_RETRY_SECONDS = 0.5, 5.0
 """The delays between attempts to remove clones. Clones that remain use disk space until the next drill."""
 _LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
@@ -365,28 +366,35 @@ class DrillCoordinator:
         """
         async with self._spawn("clone", directories) as process:
             run_pass = _make_clone_pass_runner(process)
-            for remaining in reversed(range(MAX_CLONE_ATTEMPTS)):
-                await run_pass()
-                os.setpriority(os.PRIO_PROCESS, process.pid, 0)  # From now on the primary waits for it.
+            await run_pass(ClonePass.ALL)
+            for frozen_pass in FROZEN_PASSES:
+                await run_pass(ClonePass.ALL)
+                self._restore_priority(process)  # From now on the primary waits for it.
                 try:
                     async with AsyncExitStack() as freezes:
                         ages = [
                             await freezes.enter_async_context(self._freeze(group))
                             for group in sorted(set(directories.values()))
                         ]
-                        await run_pass()
-                    return max(ages)
+                        await run_pass(frozen_pass)
                 except ReplicaChangedDuringFreeze as e:
-                    if not remaining:
-                        raise Refused(
-                            msg(
-                                "agent.drill_files_changing",
-                                "the files change faster than they can be cloned ({error}); retry when the "
-                                "load is lower",
-                                error=e,
-                            )
-                        ) from None
-        raise AssertionError("the last attempt returns or raises")
+                    error = e
+                else:
+                    if not await run_pass(ClonePass.VERIFY):
+                        return max(ages)
+        raise Refused(
+            msg(
+                "agent.drill_files_changing",
+                "the files change faster than they can be cloned ({error}); retry when the load is lower",
+                error=error,
+            )
+        )
+
+    def _restore_priority(self, process: Process) -> None:
+        """Give a drill process an ordinary share of the CPU. The next one lowers the cgroup's weight again."""
+        os.setpriority(os.PRIO_PROCESS, process.pid, 0)
+        with suppress(OSError):  # The controller is not enabled.
+            (self._cgroup.path / "cpu.weight").write_text("100")
 
     async def _clone_database(self, database: BaseBackup, paths: Sequence[str]) -> float:
         """Clone a PostgreSQL replica and return the age of the data in seconds.
@@ -395,9 +403,9 @@ class DrillCoordinator:
         """
         async with self._spawn("clone", paths, "--last", ",".join(database.COPY_LAST)) as process:
             run_pass = _make_clone_pass_runner(process)
-            await run_pass()
+            await run_pass(ClonePass.ALL)
             async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:
-                await run_pass()
+                await run_pass(ClonePass.ALL)
             return age
 
     @asynccontextmanager
@@ -443,18 +451,19 @@ def _find_databases_with_backups(drill: Drill) -> list[pb.PostgreSQL]:
     return databases
 
 
-def _make_clone_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
+def _make_clone_pass_runner(process: Process) -> Callable[[ClonePass], Awaitable[int]]:
     """Return a function that makes a drill's clone process run one pass of copying the replicated directories.
 
-    The function raises ``Refused`` if the pass fails.
+    The function returns the number of changes, or raises ``Refused`` if the pass fails.
     """
     messages = _read_messages(process)
 
-    async def run_pass() -> None:
+    async def run_pass(kind: ClonePass) -> int:
         assert process.stdin is not None
-        await process.stdin.send(b"\n")
-        if not isinstance(await anext(messages, None), agent_messages.Cloned):
+        await process.stdin.send(f"{kind}\n".encode())
+        if not isinstance(reply := await anext(messages, None), agent_messages.Cloned):
             raise Refused(msg("agent.drill_clone_failed", "cannot clone the directories"))
+        return reply.files
 
     return run_pass
 

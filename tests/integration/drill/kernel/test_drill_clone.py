@@ -95,7 +95,7 @@ def test_clone_takes_no_space_when_file_system_shares_extents(directory: Path) -
     # On ext4, a copy would leave less than a tenth of the disk free.
     if directory.parent.joinpath("lost+found").exists():
         (directory / "more").write_bytes(bytes(40 * MIB))
-        with pytest.raises(Refused, match=pattern("drill_sandbox.no_space_for_clone")):
+        with pytest.raises(Refused, match=pattern("drill_sandbox.no_space_for_copy")):
             DirectoryClone(str(directory)).clone_changed_files()
         return
     DirectoryClone(str(directory)).clone_changed_files()
