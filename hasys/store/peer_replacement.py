@@ -9,16 +9,19 @@ docs/development/decisions/0050-replacing-a-lost-peer.md.
 from __future__ import annotations
 
 import secrets
+import socket
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
-from hasys.api.schema.kinds import Resource, unwrap, unwrap_resource
+from hasys.api.schema.kinds import Resource, resource_kind, unwrap, unwrap_resource
 from hasys.api.schema.proofs import forget_node
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.config import NodeConfig
+from hasys.api.schema.unfinished_commands import NAME_PREFIX, REPLACEMENT, replacement_remedy, replacement_subject
+from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.replacement_request import Replacement
 from hasys.conversion.records import write_record
+from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -120,6 +123,8 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
     for obj, group, resources in list_groups(state):
         if group.find_candidate(config.name):
             _rewrite_group(obj, group, resources, config.name, request)
+    if (cluster := machine.cluster()) is not None and cluster.status.level >= cluster_level.APPLICATIONS:
+        _drain_until_prepared(state, peer)
     for obj, before in zip(state.objects, originals, strict=True):
         if obj.HasField("cluster"):
             obj.cluster.status.replaced_servers[peer.name] = request.generation
@@ -135,6 +140,24 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
         if obj.SerializeToString(deterministic=True) != before:
             unwrap(obj).metadata.resource_version = state.index
     return state
+
+
+def _drain_until_prepared(state: store_pb2.Snapshot, peer: Member) -> None:
+    """Begin the drain of :mod:`hasys.workflows.membership.temporary_drain`, for which the command has no leader."""
+    name, remedy = NAME_PREFIX + replacement_subject(peer.name), replacement_remedy(peer.name, peer.addresses)
+    records = next(obj.cluster.status.unfinished_commands for obj in state.objects if obj.HasField("cluster"))
+    node = next((obj.node for obj in state.objects if obj.node.metadata.name == peer.name), None)
+    record = next((record for record in records if record.name == name), None)
+    needs_software = any(
+        group.find_candidate(peer.name) and resource_kind(resource).needs_software
+        for _, group, resources in list_groups(state)
+        for resource in resources.values()
+    )
+    if node is not None and (record is not None or (needs_software and not node.spec.drained)):
+        node.spec.drained = True
+        (record or records.add()).CopyFrom(
+            pb.UnfinishedCommand(name=name, command=REPLACEMENT, remedy=remedy, host=socket.gethostname(), since=now())
+        )
 
 
 def _rewrite_group(

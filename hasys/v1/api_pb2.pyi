@@ -4712,7 +4712,10 @@ class AddMemberRequest(_message.Message):
 
     NAME_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
+    NEW_MACHINE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    new_machine: _builtins.bool
+    """Another machine takes the name of this member, so its proofs are discarded."""
     @_builtins.property
     def spec(self) -> _objects_pb2.NodeSpec:
         """The role, addresses, ports and site."""
@@ -4722,10 +4725,11 @@ class AddMemberRequest(_message.Message):
         *,
         name: _builtins.str = ...,
         spec: _objects_pb2.NodeSpec | None = ...,
+        new_machine: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "spec", b"spec"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "new_machine", b"new_machine", "spec", b"spec"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

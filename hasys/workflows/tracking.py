@@ -21,6 +21,7 @@ from hasys.api.schema.unfinished_commands import (
     NAME_PREFIX,
     SILENCE_SECONDS,
     describe_in_progress,
+    is_claimed,
 )
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -166,7 +167,7 @@ async def _wait_for_turn(cluster: Client, subject: str) -> pb.ClusterStatus:
     """Return the cluster's status once no command runs for the subject. One that was just killed still seems to."""
     async for _ in Attempts(1.5 * SILENCE_SECONDS, POLL_SECONDS):
         status = next((obj.cluster.status for obj in (await cluster.list("Cluster")).objects), pb.ClusterStatus())
-        if (record := _find_record(status, subject)) is None or record.interrupted:
+        if (record := _find_record(status, subject)) is None or not is_claimed(record):
             return status
         obstacle = describe_in_progress(record)
     raise Refused(obstacle)

@@ -18,7 +18,7 @@ from unittest.mock import AsyncMock
 import click
 import pytest
 
-from hasys.api.schema.kinds import MEMBER_KINDS
+from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
 from hasys.cli import cluster_connection
 from hasys.cli.main import app
@@ -555,6 +555,51 @@ def test_reinstalled_node_takes_no_group_until_it_is_prepared(was_drained: bool)
         if not was_drained:
             assert process.exit_status == 0
             cluster.must_run("switchover", "db", "--to", "n2")
+
+
+def time_out_replacing(cluster: SimulatedCluster, node: str) -> list[str]:
+    """Lose a node, let its replacement time out before the new machine joins, and return the command."""
+    cluster.patch.setattr("hasys.cli.commands.member._create_member_dir", lambda *_: Path("new"))
+    cluster.patch.setattr("hasys.cli.commands.member._print_join_instructions", lambda _: None)
+    cluster.nodes.cut_power(node, boots=False)
+    cluster.sleep(30)
+    command = f"member replace {node} {node} --address 192.0.2.{node[1]} --ca . --out . --timeout 5s".split()
+    process = cluster.run(*command)
+    assert process.exit_status == 4, process.terminal.getvalue()
+    return command
+
+
+def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
+    Path("proof.yaml").write_text(
+        "{apiVersion: hasys/v1, kind: Monitor, metadata: {name: proof, group: db},"
+        " spec: {tcp: {host: 127.0.0.1, port: 3306}, action: Alert, proof: {}}}"
+    )
+    with prepared(Scenario("", (SERVICE, "member include n3 db --yes", "apply proof.yaml"))) as cluster:
+        with cluster.nodes.editing(ref := Ref("Monitor", "db", "proof")) as status:
+            for node, outcome in (("n2", "Passed"), ("n3", "Failed")):
+                status.proof.results[node].node, status.proof.results[node].outcome = node, outcome
+        command = time_out_replacing(cluster, "n2")
+        cluster.nodes.leases.alive.add("n2")
+        cluster.sleep(30)
+        assert cluster.run("switchover", "db", "--to", "n2").exit_status == 1
+        assert list(cluster.machine.get(ref).monitor.status.proof.results) == ["n3"]
+        assert len(unfinished_commands(cluster)) == 1
+        cluster.must_run(*command)
+        cluster.must_run("switchover", "db", "--to", "n2")
+        assert unfinished_commands(cluster) == []
+
+
+def test_replacement_is_drained_although_a_group_cannot_leave_the_lost_machine() -> None:
+    with prepared(Scenario("", (SERVICE, "drain n2"))) as cluster:
+        time_out_replacing(cluster, "n1")
+        assert cluster.machine.node("n1").spec.drained
+
+
+def test_abandoned_replacement_ends_with_the_membership() -> None:
+    with prepared(Scenario("", (SERVICE,))) as cluster:
+        time_out_replacing(cluster, "n2")
+        cluster.must_run("member", "remove", "n2", "--update-groups")
+        assert unfinished_commands(cluster) == []
 
 
 def test_rollback_gives_the_jobs_back_after_a_slow_step_has_taken_them() -> None:

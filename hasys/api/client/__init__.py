@@ -384,10 +384,10 @@ class Client(ServerPool):
         return await self.call(path, request, api_pb2.MoveSiteResponse, timeout, changes=not check)
 
     async def add_member(
-        self, name: str, spec: pb.NodeSpec, *, timeout: float = MEMBERS_TIMEOUT
+        self, name: str, spec: pb.NodeSpec, *, new_machine: bool = False, timeout: float = MEMBERS_TIMEOUT
     ) -> api_pb2.ChangeMemberResponse:
         """Add a member or change its addresses. Raise ``Refused`` with the reason if that is not possible."""
-        request = api_pb2.AddMemberRequest(name=name, spec=spec)
+        request = api_pb2.AddMemberRequest(name=name, spec=spec, new_machine=new_machine)
         return await self.call(
             "/hasys.v1.Maintenance/AddMember", request, api_pb2.ChangeMemberResponse, timeout, changes=True
         )

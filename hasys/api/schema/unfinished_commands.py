@@ -12,12 +12,27 @@ NAME_PREFIX = "unfinished-"
 """Distinguishes the name of a record from that of an operation."""
 GROUP_CHANGE = "hasys protect --group"
 """The ``command`` of every change of a group's parts. It is stored, so it must not change."""
+REPLACEMENT = "hasys member replace"
+"""The ``command`` of the record that keeps a new machine drained until it is prepared. It is stored too."""
 NEW_DATA_LABEL = "new-data-on"
 """The label of a group that names the only node known to have the data which an unfinished change adds."""
 HEARTBEAT_SECONDS = 2.0
 """The interval at which a running command repeats its record."""
 SILENCE_SECONDS = 10.0
 """The time without a heartbeat after which a command counts as interrupted."""
+
+
+def replacement_subject(node: str) -> str:
+    return f"replace.{node}"
+
+
+def replacement_remedy(node: str, addresses: Iterable[str]) -> str:
+    return f"{REPLACEMENT} {node} {node} --address {','.join(addresses)}"
+
+
+def is_claimed(record: pb.UnfinishedCommand) -> bool:
+    """Return whether a running command owns the record. One without an ID was written for a command without quorum."""
+    return bool(record.id) and not record.interrupted
 
 
 def find_changing_groups(cluster: pb.Cluster | None) -> frozenset[str]:
@@ -42,6 +57,9 @@ def is_obsolete(record: pb.UnfinishedCommand, group: pb.Group | None) -> bool:
 def has_expired(record: pb.UnfinishedCommand, objects: Iterable[pb.Object]) -> bool:
     """Return whether the record's ``expiry`` has come. ``objects`` are all groups."""
     groups = {obj.group.metadata.name: obj.group for obj in objects}
+    if record.command == REPLACEMENT:  # A member that has left its groups needs no preparation.
+        subjects = (replacement_subject(node.name) for group in groups.values() for node in group.spec.nodes)
+        return record.interrupted and record.name.removeprefix(NAME_PREFIX) not in subjects
     if record.expiry == record.TimedStopsEnded:
         is_waiting = any(group.status.starts_at and group.status.assignment.stopped for group in groups.values())
         return record.interrupted and not is_waiting

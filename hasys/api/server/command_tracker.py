@@ -11,7 +11,13 @@ from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.errors import Invalid, TooLarge
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.api.schema.unfinished_commands import NAME_PREFIX, SILENCE_SECONDS, describe_in_progress, has_expired
+from hasys.api.schema.unfinished_commands import (
+    NAME_PREFIX,
+    SILENCE_SECONDS,
+    describe_in_progress,
+    has_expired,
+    is_claimed,
+)
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.model import cluster_level
@@ -59,7 +65,7 @@ class CommandTracker:
         async def write(part: int) -> None:
             records = self._load()
             stored = records.pop(record.name, None)
-            if stored is not None and stored.id != record.id and not stored.interrupted:
+            if stored is not None and stored.id != record.id and is_claimed(stored):
                 raise Refused(describe_in_progress(stored))
             if not request.finished:
                 record.since.CopyFrom(stored.since if stored is not None and stored.id == record.id else now())

@@ -10,9 +10,11 @@ from contextlib import suppress
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
+from hasys.api.schema.proofs import forget_node, proof_monitors
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.policy_change_requests import PolicyChangePlanner
+from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
@@ -72,6 +74,8 @@ class MaintenanceService:
             raise Refused(
                 cluster_level.upgrade_required_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
             )
+        if request.new_machine or self._directory.get(member.name) is None:
+            await retry_write_on_errors(lambda attempt: self._forget_proofs(member.name, call, attempt), Conflict)
         if self._directory.get(member.name) is None:
             await self._change_policy(call, lambda planner: planner.add(member))
         if member.has_store:
@@ -81,6 +85,16 @@ class MaintenanceService:
         else:
             await self._store_observer_node(member, call)
         return self._member_change_response()
+
+    async def _forget_proofs(self, name: str, call: CallContext, attempt: int) -> None:
+        """Discard what was proven on an earlier machine of this name."""
+        mutations = []
+        for monitor in proof_monitors(self._machine.list("Monitor")):
+            if name in (monitor.status.proof.first_node, *monitor.status.proof.results):
+                forget_node((new := wrap(monitor)).monitor.status.proof, name)
+                mutations.append(store_pb2.Mutation(put_status=new, expect_version=monitor.metadata.resource_version))
+        if mutations:  # The other writes of the call use the lower parts.
+            await self._writer.write(call, mutations, part=MAX_POLICY_ATTEMPTS + attempt)
 
     async def _store_observer_node(self, member: Member, call: CallContext) -> None:
         stored = self._machine.node(member.name)

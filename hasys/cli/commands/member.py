@@ -13,6 +13,7 @@ import click
 from click.core import ParameterSource
 
 from hasys.api.schema.json_output import pick_fields
+from hasys.api.schema.proofs import proof_monitors
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.quorum_mode_restrictions import check_replica_commands
 from hasys.cli import cluster_connection
@@ -424,8 +425,9 @@ async def recreate_member_dir(name: str) -> None:
         try:
             membership = await client.members()
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
+            has_proofs = bool(proof_monitors((await client.list("Monitor")).objects))
         except Unavailable:  # A new cluster has no leader until this member is up.
-            local_config = load_local_member(current_cluster_dir())
+            local_config, has_proofs = load_local_member(current_cluster_dir()), False
             is_pair = local_config.policy and not local_config.absent_voter
             if is_pair and local_config.object_cache_file.exists():  # Only a leader could admit the member.
                 raise Refused(
@@ -460,7 +462,11 @@ async def recreate_member_dir(name: str) -> None:
                 node=name,
             )
         )
-    _create_member_dir(_prepare_new_member(member_from_proto(view.name, view), None, None, None), membership)
+    new = _prepare_new_member(member_from_proto(view.name, view), None, None, None)
+    if has_proofs:
+        async with cluster_connection.connect() as client:
+            await client.add_member(name, pb.NodeSpec(**_member_fields(new.member)), new_machine=True)
+    _create_member_dir(new, membership)
 
 
 def _member_fields(m: Member) -> dict[str, Any]:

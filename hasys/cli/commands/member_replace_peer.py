@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 import click
 
@@ -132,12 +133,18 @@ async def _has_joined(peer: str) -> bool:
     return False
 
 
+async def _has_quorum() -> bool:
+    with suppress(HasysError):
+        async with cluster_connection.connect() as client:
+            return (await client.status()).cluster.quorum
+    return False
+
+
 async def _finish(peer: str, timeout: float, *, confirmed: bool) -> None:
-    echo(msg("peer_replacement.waiting", "waiting for {node} to join ...", node=peer))
-    async for _ in Attempts(timeout, POLL_SECONDS):
-        if await _has_joined(peer):
-            break
-    else:
+    async def wait_until(condition: Callable[[], Awaitable[bool]]) -> None:
+        async for _ in Attempts(timeout, POLL_SECONDS):
+            if await condition():
+                return
         raise TimedOut(
             msg(
                 "peer_replacement.not_joined",
@@ -145,5 +152,9 @@ async def _finish(peer: str, timeout: float, *, confirmed: bool) -> None:
                 node=peer,
             )
         )
+
+    echo(msg("peer_replacement.waiting", "waiting for {node} to join ...", node=peer))
+    await wait_until(_has_quorum)  # From then on, the command must show the leader that it is still running.
+    confirm, has_joined = partial(confirm_plan, yes=confirmed), partial(_has_joined, peer)
     async with cluster_connection.connect() as client:
-        await finish_reinstallation(client, peer, timeout, echo, warn, lambda: confirm_plan(yes=confirmed))
+        await finish_reinstallation(client, peer, timeout, echo, warn, confirm, partial(wait_until, has_joined))

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.unfinished_commands import describe_record
+from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
 from hasys.model.placement_records import Phase
 from hasys.node.recovery import split_brain
@@ -191,7 +191,7 @@ class _Diagnosis:
         is_serving = bool(groups) and all(group.phase in SERVING_PHASES for group in groups)
         # Remedies without a group need the files of their host.
         is_possible = record.name not in _MAINTENANCE_RECORDS and (record.group or record.host == self._situation.host)
-        is_needed = not is_serving
+        is_needed = not is_serving and record.command != REPLACEMENT  # The new machine may be days away.
         if record.name.startswith(_APPLY_RECORD_PREFIX):
             # It leaves running groups without a resource. Its files may have changed, so keep it out of an emergency.
             is_needed = is_serving and not self._request.tried

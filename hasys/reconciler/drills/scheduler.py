@@ -167,6 +167,7 @@ class ProofDriller:
             now >= sum(self._retries.get(group.metadata.uid, (now, 0.0)))
             and status.phase == Phase.RUNNING
             and not (status.maintenance or status.destination)
+            and not self._cache.nodes.get(self._node, pb.Node()).spec.drained  # Its software may be incomplete.
             and self._node in [node.name for node in group.spec.nodes]
             and self._node not in (status.assignment.node, status.assignment.previous_node)
             and has_current_replicas(group, self._node)

@@ -60,7 +60,7 @@ async def add_member(
     is_new = all(view.name != name for view in membership.members)
     directory = create_directory(membership) if (is_new or recreate_directory) and create_directory else None
     try:
-        return await client.add_member(name, spec), is_new
+        return await client.add_member(name, spec, new_machine=recreate_directory), is_new
     except (Refused, Unavailable):  # The member was certainly not added.
         if directory is not None:
             shutil.rmtree(directory, ignore_errors=True)

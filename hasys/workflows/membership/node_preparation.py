@@ -20,7 +20,6 @@ from hasys.util.install_hints import placeholder
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
 from hasys.workflows.installation.preflight import supports_new_features
-from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.membership.group_nodes import GroupObjects
 from hasys.workflows.node_calls import CallError, reachable_servers
 from hasys.workflows.progress import ProgressCallback
@@ -63,7 +62,7 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
     for resource in objects.resources:
         kind = resource_kind(resource)  # Its requirements come with its driver, which Windows cannot import.
         plan.has_jobs |= is_job_resource(resource)
-        plan.runs_programs |= plan.has_jobs or kind.name in SERVICE_KINDS
+        plan.runs_programs |= kind.needs_software
         if isinstance(resource, pb.SystemdUnit):
             unit = resource.spec.unit
             if unit != MANAGER_UNIT:  # hasys installs that unit itself.

@@ -37,7 +37,6 @@ from hasys.workflows.membership.members import (
 from hasys.workflows.membership.temporary_drain import drained_until_prepared
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection
-from hasys.workflows.protection.proof import forget_proofs
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -96,14 +95,22 @@ async def replace_member(
         check_can_lose_node(await load_group(client, group), old)
     if needs_directory:
         await add_member(client, name, spec, create_directory, on_warning, recreate_directory=True)
-        on_registered()
-        if name == old:
-            await _warn_about_fencing(client, name, on_warning)
+    drain = drained_until_prepared(client, name, spec.addresses, on_progress, has_joined=not needs_directory)
     try:
-        if spec.role != pb.NodeSpec.Observer:
-            on_progress(msg("member_workflow.waiting_for_vote", "waiting for {node} to start voting ...", node=name))
-            await _wait_until_voting(client, name, timeout)
-        await _prepare_node(client, name, groups, timeout, on_progress, on_warning, confirm, is_reinstalled=name == old)
+        # The drain precedes the token, because the machine may join long after this command has ended.
+        async with drain if name == old else nullcontext():
+            if needs_directory:
+                on_registered()
+                if name == old:
+                    await _warn_about_fencing(client, name, on_warning)
+            if spec.role != pb.NodeSpec.Observer:
+                on_progress(
+                    msg("member_workflow.waiting_for_vote", "waiting for {node} to start voting ...", node=name)
+                )
+                await _wait_until_voting(client, name, timeout)
+            await _prepare_node(
+                client, name, groups, timeout, on_progress, on_warning, confirm, is_reinstalled=name == old
+            )
         response = api.ChangeMemberResponse()
         if old in views and name != old:
             if is_running and groups:
@@ -149,10 +156,14 @@ async def finish_reinstallation(
     on_progress: ProgressCallback,
     on_warning: ProgressCallback,
     confirm: Callable[[], bool] | None = None,
+    wait_for_join: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
-    """Prepare a new machine that has joined under a member's name, and wait for its replicas."""
-    groups = await list_groups_of_node(client, name)
-    await _prepare_node(client, name, groups, timeout, on_progress, on_warning, confirm, is_reinstalled=True)
+    """Prepare a new machine that joins under a member's name, and wait for its replicas."""
+    groups, spec = await list_groups_of_node(client, name), (await client.get("Node", name)).node.spec
+    async with drained_until_prepared(client, name, spec.addresses, on_progress, has_joined=True):
+        if wait_for_join is not None:
+            await wait_for_join()
+        await _prepare_node(client, name, groups, timeout, on_progress, on_warning, confirm, is_reinstalled=True)
     await _wait_for_replicas(client, name, groups, timeout, on_progress)
     await _warn_about_differences(client, name, groups, on_warning)
 
@@ -292,9 +303,7 @@ async def _prepare_node(
     if not groups:
         return
     await _wait_until_ready(client, node, timeout, on_progress)
-    drain = drained_until_prepared(client, node, on_progress, needs_software=any(plan.runs_programs for plan in plans))
-    async with drain if is_reinstalled else nullcontext():
-        await _execute_preparations(client, node, plans, on_progress, on_warning, confirm)
+    await _execute_preparations(client, node, plans, on_progress, on_warning, confirm)
 
 
 async def _execute_preparations(
@@ -321,16 +330,6 @@ async def _execute_preparations(
                 )
             ) from None
     for plan in plans:
-        if not await forget_proofs(client, plan.group, node):
-            on_warning(
-                msg(
-                    "member_workflow.proof_outdated",
-                    "warning: the proof of {group} on {node} is that of the former machine; once {node} is in sync, "
-                    "run 'hasys drill {group} --on {node}'",
-                    group=plan.group,
-                    node=node,
-                )
-            )
         if plan.steps:
             on_progress(
                 msg(

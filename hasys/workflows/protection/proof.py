@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import ref_of
-from hasys.api.schema.proofs import ProofOutcome, explain_failures, has_current_replicas, proof_monitors
+from hasys.api.schema.proofs import ProofOutcome, has_current_replicas
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
@@ -85,30 +84,6 @@ async def prove_by_switchover(
             on_progress(msg("proof.moving_back", "returning {group} to {node}", group=group, node=origin))
             await finish_despite_cancellation(_move_back(cluster, group, origin, timeout))
     return result
-
-
-async def forget_proofs(cluster: Client, group: str, node: str) -> bool:
-    """Discard the group's results if they mention a node that has been replaced by a machine of the same name.
-
-    A client can discard only all results of a monitor. Return False if they were kept, because another node's failure
-    must go on making the group not redundant.
-    """
-    stored, is_forgotten = (await cluster.get("Group", group)).group, True
-    for monitor in proof_monitors((await cluster.list("Monitor", group)).objects):
-        if node not in (monitor.status.proof.first_node, *monitor.status.proof.results):
-            continue
-        if explain_failures(stored, [pb.Object(monitor=monitor)]).keys() - {node}:
-            is_forgotten = False
-        else:
-            metadata = pb.Metadata(name=monitor.metadata.name, group=group, labels=monitor.metadata.labels)
-            await finish_despite_cancellation(_recreate(cluster, pb.Monitor(metadata=metadata, spec=monitor.spec)))
-    return is_forgotten
-
-
-async def _recreate(cluster: Client, monitor: pb.Monitor) -> None:
-    obj = pb.Object(monitor=monitor)
-    await cluster.delete(ref_of(obj))
-    await cluster.apply([obj])
 
 
 async def _move_back(cluster: Client, group: str, origin: str, timeout: float) -> None:

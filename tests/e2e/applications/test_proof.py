@@ -14,7 +14,7 @@ from tests.e2e.applications.shop import SHOP, STATIC_SITE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-PROTECT_SHOP = f"hasys protect nginx --group shop --address {VIP} --path /data/invoices --yes"
+PROTECT_SHOP = f"hasys protect --group shop --address {VIP} --path /data/invoices --yes"
 BREAK_ON_N2 = """sed -i '1a if (gethostname() == "n2") die("Database error");' /var/www/shop/public/index.php"""
 REPAIR = "sed -i /Database.error/d /var/www/shop/public/index.php"
 PORTAL = Software(

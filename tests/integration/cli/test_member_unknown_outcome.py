@@ -40,7 +40,7 @@ class FakeMembership:
     async def list(self, kind: str) -> api.ListResponse:
         return api.ListResponse()
 
-    async def add_member(self, name: str, spec: pb.NodeSpec) -> api.ChangeMemberResponse:
+    async def add_member(self, name: str, spec: pb.NodeSpec, *, new_machine: bool) -> api.ChangeMemberResponse:
         if self.add_error:
             raise self.add_error
         self.names.append(name)
@@ -96,7 +96,7 @@ def ctrl_c() -> Iterator[None]:
 def test_add_interrupted_by_ctrl_c_keeps_directory_and_reports_it(
     hasys: Run, membership: FakeMembership, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def interrupted(*_: object) -> api.ChangeMemberResponse:
+    async def interrupted(*_: object, **__: object) -> api.ChangeMemberResponse:
         signal.raise_signal(signal.SIGINT)
         await asyncio.sleep(10.0)
         return api.ChangeMemberResponse()

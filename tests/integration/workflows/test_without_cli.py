@@ -51,7 +51,7 @@ class FakeClient:
     async def list(self, kind: str) -> api.ListResponse:
         return api.ListResponse()
 
-    async def add_member(self, name: str, spec: pb.NodeSpec) -> None:
+    async def add_member(self, name: str, spec: pb.NodeSpec, *, new_machine: bool) -> None:
         self.changes.append(f"add {name}")
         self._names.append(name)
 

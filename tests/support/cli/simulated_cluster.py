@@ -61,7 +61,7 @@ class Killed(BaseException):
 
 
 class _Engine(MemoryEngine):
-    """An engine whose members are all connected, and can be removed."""
+    """An engine whose members are all connected, and can be added and removed."""
 
     stores, competitor, has_yielded, leading_for = MEMBERS, "", False, 60.0
 
@@ -77,6 +77,9 @@ class _Engine(MemoryEngine):
 
     def live_voters(self) -> frozenset[str]:
         return frozenset(self.status().voters)
+
+    async def add_member(self, member: Member, *, timeout: float) -> None:
+        self.stores = tuple({item.name: item for item in (*self.stores, member)}.values())
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
         self.stores = tuple(member for member in self.stores if member.name != name)

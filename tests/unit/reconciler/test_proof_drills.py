@@ -23,6 +23,7 @@ class Standby:
         self.group = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}]}, status=status)
         self.monitor = pb.Monitor(spec={"proof": {"automatic": True}}, status={"proof": {"passing": True}})
         cache = SimpleNamespace(synced=True, groups={"shop": self.group}, monitors=lambda _: {"proof": self.monitor})
+        self.nodes = cache.nodes = {"n2": pb.Node()}
         self.reports: list[pb.DrillReport] = []
         self.driller = ProofDriller("n2", cache, drill, self.report)
 
@@ -35,6 +36,12 @@ def test_drill_waits_for_the_initial_sync() -> None:
     standby = Standby()
     assert standby.driller.is_due("shop", 0)
     del standby.group.status.directories.members["n2"]
+    assert not standby.driller.is_due("shop", 0)
+
+
+def test_drill_waits_while_the_node_is_drained() -> None:
+    standby = Standby()
+    standby.nodes["n2"].spec.drained = True
     assert not standby.driller.is_due("shop", 0)
 
 

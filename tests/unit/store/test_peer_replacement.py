@@ -18,6 +18,7 @@ from hasys.store import peer_replacement
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, load_journal
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
 from tests.support.store.backups import config
 from tests.support.store.lost_peer import ON_N2, ONLY_ON_N2, STOPPED, build_machine
 
@@ -64,6 +65,21 @@ def test_group_of_the_survivor_keeps_its_epoch_and_one_that_was_leaving_is_carri
     assert rewrite(config, GroupRecord(Assignment("n1", 4)))[0].assignment == Assignment("n1", 4)
     leaving = rewrite(config, GroupRecord(Assignment("n2", 5, "n1", 4)))[0].assignment
     assert (leaving.node, leaving.epoch, leaving.carried) == ("n1", 6, 4)
+
+
+@pytest.mark.parametrize(("level", "was_drained", "count"), [(31, False, 1), (31, True, 0), (30, False, 0)])
+def test_new_machine_is_drained_before_it_joins(config: NodeConfig, level: int, was_drained: bool, count: int) -> None:
+    machine = build_machine(ON_N2)
+    state = store_pb2.Snapshot.FromString(machine.snapshot())
+    state.objects.add(cluster={"metadata": {"name": config.cluster}, "status": {"level": level}})
+    state.objects.add(node={"metadata": {"name": "n2"}, "spec": {"drained": was_drained}})
+    for address in ("192.0.2.51", "192.0.2.15"):  # The first one was mistyped.
+        machine.restore(state.index, state.SerializeToString())
+        request = Replacement(replace(config.member("n2"), addresses=(address,)), 1)
+        state = peer_replacement.build_state(machine, config, request)
+    assert any(obj.node.spec.drained for obj in state.objects) == (level == 31)
+    remedies = [record.remedy for obj in state.objects for record in obj.cluster.status.unfinished_commands]
+    assert remedies == ["hasys member replace n2 n2 --address 192.0.2.15"] * count
 
 
 def test_empty_machine_is_never_the_first_copy(config: NodeConfig) -> None:

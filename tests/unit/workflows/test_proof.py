@@ -1,4 +1,4 @@
-"""Tests for a proof by switchover that does not pass, and for the results of a replaced node."""
+"""Tests for a proof by switchover that does not pass."""
 
 from __future__ import annotations
 
@@ -39,22 +39,3 @@ def test_interrupted_switchover_moves_back_as_soon_as_it_can(monkeypatch: pytest
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(proof.prove_by_switchover(cluster, MONITOR, "n2", 60, print))
     assert moves == ["n2", "n1", "n1"]
-
-
-@pytest.mark.parametrize(("node", "count"), [("n1", 1), ("n2", 1), ("n3", 0)])
-def test_results_do_not_outlive_their_machine(node: str, count: int) -> None:
-    cluster = AsyncMock(**{"list.return_value.objects": [pb.Object(monitor=MONITOR)]})
-    asyncio.run(proof.forget_proofs(cluster, "shop", node))
-    fresh = pb.Object(monitor={"metadata": MONITOR.metadata, "spec": MONITOR.spec})
-    assert cluster.delete.await_count == count
-    assert [call.args for call in cluster.apply.await_args_list] == [([fresh],)] * count
-
-
-@pytest.mark.parametrize(("failed", "is_kept"), [("n3", True), ("n2", False), ("removed", False)])
-def test_failure_of_another_node_outlives_a_replacement(failed: str, is_kept: bool) -> None:
-    obj = pb.Object(monitor=MONITOR)
-    obj.monitor.status.proof.results[failed].outcome, obj.monitor.status.proof.results[failed].node = "Failed", failed
-    group = pb.Group(spec={"nodes": [{"name": name} for name in ("n1", "n2", "n3")]})
-    cluster = AsyncMock(**{"list.return_value.objects": [obj], "get.return_value.group": group})
-    is_forgotten = asyncio.run(proof.forget_proofs(cluster, "shop", "n2"))
-    assert cluster.delete.called == is_forgotten == (not is_kept)

@@ -41,4 +41,5 @@ KIND = ResourceKind[pb.Application](
     can_freeze=lambda resource: True,
     columns=(Column("COMMAND", _format_command),),
     status_columns=(RESTARTS_COLUMN,),
+    needs_software=True,
 )

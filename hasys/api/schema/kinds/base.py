@@ -136,6 +136,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Whether its storage must be set up by hand on a node at another site."""
     published_addresses: Callable[[ResourceT], MutableSequence[str]] = lambda resource: []
     """Return the field that selects some of the group's virtual IPs by name."""
+    needs_software: bool = False
+    """Whether the resource runs the user's programs, which a new machine does not have."""
     handover_needs_leader: bool = False
     """Whether a failed Active of a pair must keep the resource's group while there is no leader."""
 

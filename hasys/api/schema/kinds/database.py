@@ -22,4 +22,5 @@ KIND = ResourceKind[pb.Database](
         Column("USER", lambda database: database.spec.user),
     ),
     status_columns=(RESTARTS_COLUMN,),
+    needs_software=True,
 )

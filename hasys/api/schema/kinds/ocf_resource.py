@@ -151,4 +151,5 @@ KIND = ResourceKind[pb.OcfResource](
     needs_node_fencing=_needs_node_fencing,
     columns=(Column("AGENT", lambda resource: resource.spec.agent),),
     status_columns=(RESTARTS_COLUMN,),
+    needs_software=True,
 )

@@ -110,4 +110,5 @@ KIND = ResourceKind[pb.PostgreSQL](
     editable=("alone", "restart"),
     columns=(Column("CLUSTER", lambda database: database.spec.cluster),),
     status_columns=(Column("COPIES", _format_replicas),),
+    needs_software=True,
 )

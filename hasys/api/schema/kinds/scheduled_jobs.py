@@ -76,4 +76,5 @@ KIND = ResourceKind[pb.ScheduledJobs](
     farm_obstacle=msg("jobs.farm", "every node would run the jobs"),
     can_freeze=lambda resource: True,
     columns=(Column("JOBS", lambda jobs: ",".join(list_sources(jobs))),),
+    needs_software=True,
 )

@@ -30,4 +30,5 @@ KIND = ResourceKind[pb.SystemdUnit](
     can_freeze=lambda resource: True,
     columns=(Column("UNIT", lambda unit: unit.spec.unit),),
     status_columns=(RESTARTS_COLUMN,),
+    needs_software=True,
 )
