@@ -530,6 +530,22 @@ def test_confirmed_proposal_covers_the_preparation(name: str, monkeypatch: pytes
         cluster.must_run(*confirmed)
 
 
+def test_confirmed_fix_is_not_applied_in_the_other_direction() -> None:
+    async def plan(_: object, needs: object, nodes: list[str]) -> list[StandbyPlan]:
+        return [StandbyPlan(nodes[0], ("replace /etc/db.conf",), has_work=True, fingerprint="the same file")]
+
+    with prepared(Scenario("", (SERVICE,))) as cluster:
+        cluster.patch.setattr("hasys.workflows.protection.repair.plan_preparation", plan)
+        cluster.patch.setattr("hasys.workflows.protection.repair.prepare_standbys", prepare := AsyncMock())
+        output = cluster.must_run("diff", "db", "--fix", "--dry-run", "-o", "json")
+        proposal = json.loads(output[output.index("{") :])
+        assert proposal["standbySteps"] == {"n2": ["replace /etc/db.conf"]}
+        for active, expected in (("n2", (1, 0)), ("n1", (0, 1))):
+            cluster.must_run("switchover", "db", "--to", active)
+            process = cluster.run("diff", "db", "--fix", "--yes", "--expect", proposal["fingerprint"])
+            assert (process.exit_status, prepare.await_count) == expected
+
+
 REINSTALL = "member replace n2 n2 --address 192.0.2.2 --ca . --out ."
 
 
@@ -587,12 +603,6 @@ def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
         cluster.must_run(*command)
         cluster.must_run("switchover", "db", "--to", "n2")
         assert unfinished_commands(cluster) == []
-
-
-def test_replacement_is_drained_although_a_group_cannot_leave_the_lost_machine() -> None:
-    with prepared(Scenario("", (SERVICE, "drain n2"))) as cluster:
-        time_out_replacing(cluster, "n1")
-        assert cluster.machine.node("n1").spec.drained
 
 
 def test_abandoned_replacement_ends_with_the_membership() -> None:

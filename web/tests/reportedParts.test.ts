@@ -12,6 +12,8 @@ vi.mock('../src/i18n/format', () => ({ useI18n: () => ({ t: (key: string) => key
 vi.mock('../src/pages/new/ProposalSteps', () => ({
   ProposalSteps: ({ formKey }: { formKey: string }) => formKey,
 }))
+const permissions = vi.hoisted(() => ({ operate: true }))
+vi.mock('../src/state/permissions', () => ({ usePermissions: () => permissions }))
 
 const view = { name: 'shop', active: 'n1' }
 const client = new QueryClient()
@@ -22,17 +24,35 @@ function render(content: ReactNode, ssrPath = '/'): string {
   return renderToStaticMarkup(page).replaceAll('&quot;', '"').replaceAll('&amp;', '&')
 }
 
+function renderPanel(difference: object): string {
+  client.setQueryData(['differences', 'c', 'shop', 'n1', undefined, undefined], {
+    differences: [difference],
+    unreported: [],
+  })
+  return render(createElement(DifferencesPanel, { cluster: { id: 'c' }, view, allowed: true } as never))
+}
+
+test.each([
+  [{ key: 'package:php' }, 31, true, true],
+  [{ key: 'package:php' }, 30, true, false],
+  [{ key: 'package:php' }, 31, false, false],
+  [{ key: 'package:php', accepted: true }, 31, true, false],
+  [{ key: 'data:/srv' }, 31, true, false],
+])('a fix of %o at level %i (operator: %s) is offered: %s', (difference, level, operate, expected) => {
+  permissions.operate = operate
+  client.setQueryData(['level', 'c'], {
+    objects: [{ kind: { case: 'cluster', value: { status: { level } } } }],
+  })
+  expect(renderPanel(difference).includes('differences.fix')).toBe(expected)
+})
+
 test.each([
   ['data:/srv/R&D 100%', ['--path=/srv/R&D 100%', '--skip=/srv/R&D 100%']],
   ['data:/srv/a%20b', ['--path=/srv/a%20b', '--skip=/srv/a%20b']],
   ['service:redis.service', ['redis.service', '--skip=redis.service']],
   ['package:php', []],
 ])('the buttons of %s lead to the commands that add and ignore it', (key, expected) => {
-  client.setQueryData(['differences', 'c', 'shop', 'n1', undefined, undefined], {
-    differences: [{ key }],
-    unreported: [],
-  })
-  const panel = render(createElement(DifferencesPanel, { cluster: 'c', view: view as never, allowed: true }))
+  const panel = renderPanel({ key })
   const form = createElement(AddParts, {
     cluster: { groups: new Map([['shop', { view }]]) },
     draft: { group: 'shop', changes: [] },

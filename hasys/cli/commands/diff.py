@@ -15,6 +15,7 @@ from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.diff_fix import fix_differences
+from hasys.cli.commands.module.proposal_report import expect_option, report_proposal
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import translate
@@ -34,6 +35,7 @@ from hasys.workflows.protection.repair import needs_equal_nodes
 @click.option("--fix", is_flag=True, help="Give the other nodes the users, packages and files of the Active.")
 @click.option("--dry-run", is_flag=True, help="With --fix: only show the plan.")
 @click.option("--yes", is_flag=True, help="With --fix: do not ask for confirmation.")
+@expect_option
 @output_option("table", "json")
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
 @context_option
@@ -46,6 +48,7 @@ def diff(
     fix: bool,
     dry_run: bool,
     yes: bool,
+    expect: str,
     output: str,
     as_json: bool,
 ) -> None:
@@ -62,12 +65,15 @@ def diff(
     """
     if bool(accept) + accept_all + bool(revoke) > 1:
         raise click.UsageError(msg("cli_diff.one_change", "--accept, --accept-all and --revoke cannot be combined"))
-    if fix and (accept or accept_all or revoke or as_json or output == "json"):
-        raise click.UsageError(msg("cli_diff.fix_alone", "--fix can be combined only with --dry-run and --yes"))
-    if (dry_run or yes) and not fix:
-        raise click.UsageError(msg("cli_diff.fix_required", "--dry-run and --yes apply only to --fix"))
+    if fix and (accept or accept_all or revoke):
+        raise click.UsageError(
+            msg("cli_diff.fix_alone", "--fix cannot be combined with --accept, --accept-all or --revoke")
+        )
+    if (dry_run or yes or expect) and not fix:
+        raise click.UsageError(msg("cli_diff.fix_required", "--dry-run, --yes and --expect apply only to --fix"))
     if fix:
-        fix_differences(group, yes=yes, dry_run=dry_run)
+        with report_proposal("json" if as_json else output, expect, dry_run=dry_run) as report:
+            fix_differences(group, report, yes=yes, dry_run=dry_run)
     if dry_run:
         return
 

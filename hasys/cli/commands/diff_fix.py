@@ -8,9 +8,10 @@ from functools import partial
 import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
-from hasys.cli.output_translation import translate, warn
+from hasys.cli.output_translation import translate
 from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
@@ -20,18 +21,20 @@ from hasys.workflows.protection.repair import Repair, execute_repair, plan_repai
 
 
 @multi_step(on_hangup="interrupt")
-def fix_differences(group: str, *, yes: bool, dry_run: bool) -> None:
+def fix_differences(group: str, report: ProposalReport, *, yes: bool, dry_run: bool) -> None:
     """Show the plan for each Standby, and carry it out after a confirmation."""
-    repairs = run_with_client(lambda cluster: _plan(cluster, group))
+    repairs = run_with_client(lambda cluster: _plan(cluster, group, report))
     for repair in repairs:
         for line in describe_plan(repair.plan, repair.needs.source):
             print_message(line)
         for line in repair.plan.findings.warnings:
-            warn(msg("cli_member.warning", "warning: {message}", message=line))
+            report.warn(msg("cli_member.warning", "warning: {message}", message=line))
     if obstacles := [line for repair in repairs for line in repair.plan.findings.obstacles]:
+        report.obstacles = obstacles
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(join_texts("\n", (summary, *obstacles)))
-    if not any(repair.plan.steps for repair in repairs):
+    _propose(group, [repair for repair in repairs if repair.plan.steps], report)
+    if not report.standby_steps:
         print_message(msg("cli_diff.nothing_to_fix", "there is nothing to install or copy"))
     elif not dry_run:
         if not confirm_plan(yes=yes):
@@ -42,13 +45,24 @@ def fix_differences(group: str, *, yes: bool, dry_run: bool) -> None:
         run_with_client(lambda cluster: wait_for_comparison(cluster, group))
 
 
+def _propose(group: str, repairs: list[Repair], report: ProposalReport) -> None:
+    """Fill in the report. Its fingerprint includes the direction, which a failover after the preview reverses."""
+    report.standby_steps = {repair.plan.node: list(repair.plan.steps) for repair in repairs}
+    report.effects = [
+        msg("cli_diff.direction", "{node} is changed to match {source}", node=item.plan.node, source=item.needs.source)
+        for item in repairs
+    ]
+    report.propose(group, ())
+    report.seal(f"{item.needs.source} {item.plan.node} {item.plan.fingerprint} {item.copies_jobs}" for item in repairs)
+
+
 def confirm_plan(*, yes: bool) -> bool:
     """Return whether the plan that was just printed may be carried out."""
     question = translate(msg("cli_module.confirm_apply", "Apply this?"))
     return yes or (sys.stdin.isatty() and click.confirm(question, default=True))
 
 
-async def _plan(cluster: ClusterClient, group: str) -> list[Repair]:
+async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> list[Repair]:
     comparison = await cluster.differences(group)
     if not await can_prepare(cluster):
         raise Refused(cluster_level.upgrade_required_message("--fix", cluster_level.APPLICATIONS))
@@ -63,5 +77,5 @@ async def _plan(cluster: ClusterClient, group: str) -> list[Repair]:
         )
     standbys = [node.name for node in stored.spec.nodes if node.name != comparison.active]
     for node in (node for node in standbys if node not in reachable):
-        warn(msg("cli_diff.node_skipped", "warning: {node} is not Ready, so it is left out", node=node))
+        report.warn(msg("cli_diff.node_skipped", "warning: {node} is not Ready, so it is left out", node=node))
     return [await plan_repair(cluster, comparison, node) for node in standbys if node in reachable]

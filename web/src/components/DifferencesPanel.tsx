@@ -1,38 +1,57 @@
 import { Button, TextInput } from '@mantine/core'
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query'
-import { useState } from 'react'
+import { lazy, Suspense, useState } from 'react'
 import { Link } from 'wouter'
 import { rpc } from '../api/client'
 import { Differences, type DifferenceView, type GroupView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
+import { useCanPrepare } from '../state/clusterLevel'
+import { usePermissions } from '../state/permissions'
+import type { Cluster } from '../state/snapshot'
 import { addPartsPath } from '../state/url'
 import classes from './DifferencesPanel.module.css'
 import { Health } from './Health'
 import { Panel } from './Panel'
+
+const FixDifferences = lazy(() => import('./FixDifferences'))
 
 const REFRESH_MILLISECONDS = 10_000
 /** For each kind of difference that names something outside the group, the field of the form that adds it. */
 const PART_FIELDS: Record<string, string> = { data: 'path', service: 'unit', 'unprotected-job': 'unit' }
 
 interface DifferencesPanelProps {
-  cluster: string
+  cluster: Cluster
   view: GroupView
   /** True if the user may accept differences. */
   allowed: boolean
 }
 
-/** Show how the other nodes of a group differ from its Active, and let an operator accept a difference. */
+/** Show how the other nodes of a group differ from its Active, and let an operator fix or accept a difference. */
 export function DifferencesPanel({ cluster, view, allowed }: DifferencesPanelProps) {
   const { t } = useI18n()
   // The status arrives at once, so a change in it refreshes the list before the next interval.
-  const queryKey = ['differences', cluster, view.name, view.active, view.differences, view.notableDifferences]
+  const queryKey = [
+    'differences',
+    cluster.id,
+    view.name,
+    view.active,
+    view.differences,
+    view.notableDifferences,
+  ]
   const { data, error } = useQuery({
     queryKey,
-    queryFn: () => rpc(Differences.method.get, { group: view.name }, cluster),
+    queryFn: () => rpc(Differences.method.get, { group: view.name }, cluster.id),
     refetchInterval: REFRESH_MILLISECONDS,
     placeholderData: (previous) => (previous?.group === view.name ? previous : undefined),
     retry: false,
   })
+  const [isFixing, setFixing] = useState(false)
+  // A task needs a role in the whole cluster.
+  const { operate } = usePermissions(cluster.id)
+  const canFix = useCanPrepare(
+    cluster.id,
+    operate && Boolean(view.active && data?.differences.some(isFixable)),
+  )
   if (!error && !data?.compared && !data?.differences.length) return null
   return (
     <Panel title={t('differences.title')} flush>
@@ -41,7 +60,7 @@ export function DifferencesPanel({ cluster, view, allowed }: DifferencesPanelPro
         {data?.differences.map((item) => (
           <DifferenceRow
             key={`${item.node} ${item.key}`}
-            cluster={cluster}
+            cluster={cluster.id}
             group={view.name}
             item={item}
             allowed={allowed}
@@ -58,9 +77,32 @@ export function DifferencesPanel({ cluster, view, allowed }: DifferencesPanelPro
             </Health>
           </li>
         )}
+        {canFix && (
+          <li>
+            <div className={`quiet ${classes.text}`}>{t('differences.fixHint', { node: view.active })}</div>
+            <Button size="compact-sm" onClick={() => setFixing(true)}>
+              {t('differences.fix')}
+            </Button>
+          </li>
+        )}
       </ul>
+      {isFixing && (
+        <Suspense>
+          <FixDifferences
+            cluster={cluster}
+            group={view.name}
+            active={view.active}
+            onClose={() => setFixing(false)}
+          />
+        </Suspense>
+      )}
     </Panel>
   )
+}
+
+/** Return whether a difference is resolved on a node, rather than by a change of the group. */
+function isFixable({ key, accepted }: DifferenceView): boolean {
+  return !accepted && !Object.keys(PART_FIELDS).some((kind) => key.startsWith(`${kind}:`))
 }
 
 interface DifferenceRowProps {

@@ -156,7 +156,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         <ResourceFlow view={view} resources={stored?.resources ?? []} events={events} />
       </Panel>
       {!unreachable && cluster.view?.quorum && (
-        <DifferencesPanel cluster={cluster.id} view={view} allowed={permissions.operate} />
+        <DifferencesPanel cluster={cluster} view={view} allowed={permissions.operate} />
       )}
       <MetricCharts cluster={cluster.id} group={view.name} active={view.active} />
       <div className="tiles">

@@ -1,4 +1,4 @@
-"""The proposal of ``hasys protect`` and ``hasys module`` as JSON, from which the web manager builds its preview."""
+"""The proposal of a command such as ``hasys protect`` as JSON, from which the web manager builds its preview."""
 
 from __future__ import annotations
 
@@ -109,13 +109,16 @@ def find_fixes(obstacles: Iterable[str]) -> dict[str, list[str]]:
     return fixes
 
 
-def proposal_options(command: CommandFunction) -> CommandFunction:
-    """Add the options ``--output`` and ``--expect``."""
-    expect = click.option(
+def expect_option(command: CommandFunction) -> CommandFunction:
+    return click.option(
         "--expect", default="", metavar="FINGERPRINT",
         help="Change nothing unless the proposal still has this fingerprint, which --dry-run -o json prints.",
-    )  # fmt: skip
-    return output_option("text", "json")(expect(command))
+    )(command)  # fmt: skip
+
+
+def proposal_options(command: CommandFunction) -> CommandFunction:
+    """Add the options ``--output`` and ``--expect``."""
+    return output_option("text", "json")(expect_option(command))
 
 
 @contextmanager

@@ -1,5 +1,5 @@
-// The last steps of protecting a service and of installing or upgrading a module: a dry run on the node, the
-// proposal in plain words, and the task that carries it out.
+// The last steps of protecting a service, fixing its differences, and installing or upgrading a module: a dry run on
+// the node, the proposal in plain words, and the task that carries it out.
 import { Alert, Button } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { Fragment, useEffect, useRef } from 'react'
@@ -24,6 +24,10 @@ interface ProposalStepsProps {
   action: string
   /** For an upgrade: the node that runs the group, or empty. */
   active?: string
+  /** True if a user whose tasks need approval cannot skip the proposal. */
+  needsPreview?: boolean
+  /** Return the text that replaces a proposal which would change nothing. */
+  explainNoWork?: (proposal: Proposal) => string | false
   onProposal?: (proposal: Proposal) => void
   onDone: () => void
 }
@@ -35,6 +39,8 @@ export function ProposalSteps({
   buildTask,
   action,
   active,
+  needsPreview,
+  explainNoWork,
   onProposal,
   onDone,
 }: ProposalStepsProps) {
@@ -67,7 +73,10 @@ export function ProposalSteps({
       onSuccess: (task) => (task?.state === 'Succeeded' ? onDone() : preview.reset()),
     })
   const proposal = preview.variables === formKey ? preview.data : undefined
-  const isReady = proposal !== undefined && proposal.obstacles.length === 0
+  const isPossible = proposal !== undefined && proposal.obstacles.length === 0
+  const noWork = isPossible && explainNoWork?.(proposal)
+  const isReady = isPossible && !noWork
+  const canSkip = !administer && !needsPreview
   const error = preview.error ?? execution.error
   const result = useRef<HTMLDivElement>(null)
   useEffect(() => {
@@ -75,13 +84,15 @@ export function ProposalSteps({
   }, [proposal])
   return (
     <div className="stack" ref={result}>
-      {proposal && !isReady && (
+      {proposal && !isPossible && (
         <Obstacles cluster={cluster} proposal={proposal} onFixed={() => preview.mutate(formKey)} />
       )}
-      {isReady && (
+      {isPossible && (
         <Panel title={t('proposal.title')}>
           <div className="stack">
-            {active === undefined ? (
+            {noWork ? (
+              <p>{noWork}</p>
+            ) : active === undefined ? (
               <Topics proposal={proposal} />
             ) : (
               <Upgrade proposal={proposal} active={active} />
@@ -100,7 +111,7 @@ export function ProposalSteps({
         </Alert>
       )}
       {!isReady && (
-        <p className="quiet small">{t(administer ? 'proposal.previewHint' : 'proposal.approvalHint')}</p>
+        <p className="quiet small">{t(canSkip ? 'proposal.approvalHint' : 'proposal.previewHint')}</p>
       )}
       <div className="row wrap">
         {isReady ? (
@@ -116,7 +127,7 @@ export function ProposalSteps({
             {t(proposal ? 'proposal.checkAgain' : 'proposal.preview')}
           </Button>
         )}
-        {!administer && !proposal && (
+        {canSkip && !proposal && (
           <Button
             variant="default"
             onClick={() => execute()}

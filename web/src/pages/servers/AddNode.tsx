@@ -2,11 +2,12 @@ import { Button, Checkbox, Radio, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
+import { useCanPrepare } from '../../state/clusterLevel'
 import { getGroupViews } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { useAdminServer } from './hooks'
 import { formatAddresses, isMachineComplete, type Machine, MachineFields } from './MachineFields'
-import { Bullets, Failure, JobPage, ServerNote } from './parts'
+import { Bullets, Failure, JobPage, PreparationChoice, ServerNote } from './parts'
 import { useStartJoin } from './useStartJoin'
 
 const ROLES = ['Voter', 'Witness', 'Observer']
@@ -27,10 +28,12 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
   const [role, setRole] = useState('Voter')
   const [site, setSite] = useState('')
   const [selected, setSelected] = useState<string[]>([])
+  const [installs, setInstalls] = useState(true)
   const server = useAdminServer(cluster)
   const start = useStartJoin(cluster.id)
   const groups = role === 'Witness' ? [] : getGroupViews(cluster)
   const included = groups.map((group) => group.name).filter((name) => selected.includes(name))
+  const canPrepare = useCanPrepare(cluster.id) && included.length > 0
   const submit = () =>
     start.mutate({
       node: server,
@@ -39,6 +42,7 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
         ...['member', 'add', machine.name, '--address', formatAddresses(machine), '--role', role],
         ...(role === 'Observer' && site ? ['--site', site] : []),
         ...included.flatMap((name) => ['--include', name]),
+        ...(canPrepare && installs ? ['--yes'] : []),
       ],
     })
   return (
@@ -84,8 +88,10 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
             ))}
           </Checkbox.Group>
         )}
+        {canPrepare && <PreparationChoice checked={installs} onChange={setInstalls} />}
         <Bullets
           items={[
+            included.length > 0 && !canPrepare && t('servers.needsSoftware'),
             included.length > 0 && t('servers.prepares'),
             Boolean(cluster.view?.policy) && role !== 'Observer' && t('servers.endsPolicy'),
           ]}

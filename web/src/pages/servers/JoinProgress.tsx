@@ -7,6 +7,7 @@ import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { type GroupView, Maintenance, type Task, Tasks } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
+import { useCanPrepare } from '../../state/clusterLevel'
 import { getGroupViews, hasOnlyOutput, isInSync, isNodeRunning, parseJoinTask } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { followTask, isFinished } from '../../state/tasks'
@@ -37,9 +38,15 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
   const isActive = task?.state === 'Running' || task?.state === 'Succeeded'
   const command = hasJoined ? '' : task?.joinCommand
   const current = steps.find((step) => !step.isDone)
+  // Without the confirmation, the command prints the plan of the preparation, and fails if software is missing.
+  const isUnconfirmed = hasFailed && parseJoinTask(task)?.waits && !task.spec?.arguments.includes('--yes')
+  const offersPreparation = useCanPrepare(
+    cluster.id,
+    Boolean(hasJoined && isUnconfirmed && cluster.nodes.get(name)?.role !== 'Witness'),
+  )
   const start = useStartJoin(cluster.id)
   const repeat = useMutation({
-    async mutationFn() {
+    async mutationFn(options: string[]) {
       if (task && !isFinished(task))
         await followTask(
           cluster.id,
@@ -49,7 +56,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
       await start.mutateAsync({
         node: task?.node ?? server,
         title: spec?.title ?? t('servers.tokenTitle', { node: name }),
-        arguments: spec?.arguments ?? ['invite', name],
+        arguments: spec ? [...spec.arguments, ...options] : ['invite', name],
       })
     },
   })
@@ -91,13 +98,26 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
         </Alert>
       )}
       <Failure text={repeat.error?.message ?? (hasFailed && (task.errors || t('servers.notFinished')))} />
+      {offersPreparation && task && (
+        <Panel title={t('servers.output', { node: task.node })}>
+          <div className="stack">
+            <Output text={task.output} />
+            <p>{t('servers.installEffects')}</p>
+          </div>
+        </Panel>
+      )}
       <div className="row wrap">
+        {offersPreparation && (
+          <Button loading={repeat.isPending} onClick={() => repeat.mutate(['--yes'])}>
+            {t('servers.installAndContinue')}
+          </Button>
+        )}
         {(!hasJoined || hasFailed) && task?.state !== 'WaitingForApproval' && (
           <Button
-            variant={command ? 'default' : 'filled'}
+            variant={command || offersPreparation ? 'default' : 'filled'}
             loading={repeat.isPending}
             disabled={!task && !server}
-            onClick={() => repeat.mutate()}
+            onClick={() => repeat.mutate([])}
           >
             {t(hasJoined ? 'servers.continue' : 'servers.newToken')}
           </Button>
@@ -112,7 +132,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
           </Button>
         )}
       </div>
-      {task?.output && (
+      {task?.output && !offersPreparation && (
         <details open={!hasJoined && hasOnlyOutput(task)}>
           <summary className="quiet small">{t('servers.output', { node: task.node })}</summary>
           <Output text={task.output} />

@@ -4,11 +4,12 @@ import { NotFound } from '../../components/NotFound'
 import { Panel } from '../../components/Panel'
 import type { NodeView } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
+import { useCanPrepare } from '../../state/clusterLevel'
 import { getGroupViews, isNodeRunning } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { useAdminServer } from './hooks'
 import { formatAddresses, isMachineComplete, type Machine, MachineFields } from './MachineFields'
-import { Bullets, Failure, JobPage, ServerNote } from './parts'
+import { Bullets, Failure, JobPage, PreparationChoice, ServerNote } from './parts'
 import { useStartJoin } from './useStartJoin'
 
 /** Render the form that gives the place of a member to a new machine. */
@@ -34,9 +35,12 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
   )
   const [acceptsLoss, setAcceptsLoss] = useState(false)
   const [confirmation, setConfirmation] = useState('')
+  const [installs, setInstalls] = useState(true)
   const server = useAdminServer(cluster, old.name)
   const start = useStartJoin(cluster.id)
   const groups = getGroupViews(cluster)
+  const hasGroups = isPeer || groups.some((group) => old.name in group.nodes)
+  const canPrepare = useCanPrepare(cluster.id) && hasGroups
   const mayLoseData = isPeer && !isRunning && groups.some((group) => group.heldBy !== server)
   const mustStopFirst = isRunning && machine.name === old.name && !start.isPending
   const isComplete = isMachineComplete(cluster, machine, old.name) && confirmation.trim() === old.name
@@ -48,7 +52,7 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
         ...['member', 'replace', old.name, machine.name, '--address', formatAddresses(machine)],
         ...['--role', old.role, '--timeout', '1h'],
         ...(old.site ? ['--site', old.site] : []),
-        ...(isPeer ? ['--yes'] : []),
+        ...(isPeer || (canPrepare && installs) ? ['--yes'] : []),
         ...(mayLoseData && acceptsLoss ? ['--accept-loss'] : []),
       ],
     })
@@ -71,10 +75,12 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
           isNameFixed={isPeer}
           isBusy={start.isPending}
         />
+        {canPrepare && !isPeer && <PreparationChoice checked={installs} onChange={setInstalls} />}
         <Bullets
           items={[
             t(isRunning && !isPeer ? 'servers.handsOver' : 'servers.staysOff', { node: old.name }),
-            (isPeer || groups.some((group) => old.name in group.nodes)) && t('servers.prepares'),
+            canPrepare ? isPeer && t('servers.installEffects') : hasGroups && t('servers.needsSoftware'),
+            hasGroups && t('servers.prepares'),
           ]}
         />
         {mayLoseData && (

@@ -1,5 +1,5 @@
 // Small components that the pages about nodes share.
-import { Alert, Code } from '@mantine/core'
+import { Alert, Checkbox, Code } from '@mantine/core'
 import type { ReactNode } from 'react'
 import { NotFound } from '../../components/NotFound'
 import { PageHeader } from '../../components/PageHeader'
@@ -32,6 +32,25 @@ export function JobPage({ id, title, children }: FrameProps) {
 
 export function Bullets({ items }: { items: (string | false | undefined)[] }) {
   return <ul className={classes.bullets}>{items.map((item) => item && <li key={item}>{item}</li>)}</ul>
+}
+
+/** Ask in advance for the confirmation of `--yes`, because the plan exists only after the machine has joined. */
+export function PreparationChoice({
+  checked,
+  onChange,
+}: {
+  checked: boolean
+  onChange: (checked: boolean) => void
+}) {
+  const { t } = useI18n()
+  return (
+    <Checkbox
+      label={t('servers.install')}
+      description={`${t('servers.installEffects')} ${t('servers.installHint')}`}
+      checked={checked}
+      onChange={(event) => onChange(event.currentTarget.checked)}
+    />
+  )
 }
 
 export function Failure({ text }: { text: string | false | undefined }) {
