@@ -123,13 +123,19 @@ def submit_new_server(
     page: Page, language: str, name: str, addresses: Sequence[str], *, role: str, groups: Sequence[str] = ()
 ) -> None:
     """Fill in and submit the form that adds a member."""
+    describe_new_server(page, language, name, addresses, role=role, groups=groups)
+    click(page, language, "servers.add")
+
+
+def describe_new_server(
+    page: Page, language: str, name: str, addresses: Sequence[str], *, role: str, groups: Sequence[str]
+) -> None:
     open_nodes(page, language)
     click(page, language, "servers.add")
     _describe_machine(page, language, name, addresses)
     page.locator(f"input[type=radio][value={role}]").check()
     for group in groups:
         page.get_by_role("checkbox", name=group, exact=True).check()
-    click(page, language, "servers.add")
 
 
 def replace_server(

@@ -7,17 +7,16 @@ import shlex
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Locator, Page, expect
 
 from hasys.lab import booted
 from hasys.lab.played import missing_packages
 from hasys.lab.playground import Playground
 from hasys.lab.shell import LabError, until
-from hasys.model.service_protection import Prerequisites, ServiceProfile
-from hasys.workflows.protection.service_manifest import render_manifest
 from tests.e2e.browser import protecting
 from tests.e2e.browser.conftest import UI_TIMEOUT_MS
 from tests.e2e.browser.navigation import visit
@@ -194,10 +193,11 @@ def test_wizard_replicates_a_directory_that_the_nodes_do_not_have_yet(browser: B
         assert servers.wait_redundant("files", timeout=90) == "n2"
 
 
-def confirm_proposal(page: Page, language: str, action: str, *expected: str) -> None:
+def confirm_proposal(page: Page, language: str, screenshots: Path, action: str, *expected: str) -> None:
     """Show the proposal, check its texts, carry it out, and wait for the page of the group."""
     click(page, language, "proposal.preview")
     proposal = protecting.wait_for_proposal(page, language)
+    page.screenshot(path=screenshots / f"{action}.png")
     for text in expected:
         expect(proposal).to_contain_text(text)
     click(page, language, action)
@@ -205,41 +205,47 @@ def confirm_proposal(page: Page, language: str, action: str, *expected: str) -> 
     expect(page.get_by_role("link", name=page_text(language, "protect.addParts"))).to_be_visible()
 
 
-def test_application_is_protected_and_gains_a_unit(browser: Browser, servers: Cluster) -> None:
-    for node in servers.nodes:
-        booted.disk_at(servers.machine(node), "/srv/notes")
-    shell(servers, "n1", APPLICATION)
-    with open_manager(browser, servers, "ko") as page:
-        units = "notes.service, search.service"
-        protecting.describe_service(page, "ko", node="n1", unit=units, address=ADDRESS, name="notes")
-        topics = (page_text("ko", f"proposal.topic_{topic}") for topic in ("standby", "proof"))
-        confirm_proposal(page, "ko", "protect.start", "search.service: ", "digest.timer: ", "/srv/notes", *topics)
+@pytest.mark.parametrize("language", ["en", "ko"])
+def test_application_is_protected_extended_and_fixed(
+    browser: Browser, servers: Cluster, language: str, tmp_path: Path
+) -> None:
+    def wait_for_difference(key: str) -> Locator:
+        row = page.get_by_role("listitem").filter(has=page.locator("code", has_text=key)).first
+        row.scroll_into_view_if_needed(timeout=120_000)
+        page.screenshot(path=tmp_path / f"{Path(key).name}.png")
+        return row
 
-        shell(servers, "n1", WORKER)
-        page.get_by_role("link", name=page_text("ko", "protect.addParts")).click()
-        page.get_by_label(page_text("ko", "protect.part_unit")).first.fill("worker")
-        page.keyboard.press("Enter")
-        confirm_proposal(page, "ko", "protect.change", "worker.service: ")
-    assert servers.wait_redundant("notes", timeout=90) == "n1"
+    def follow(scope: Page | Locator, key: str) -> None:
+        scope.get_by_role("link", name=page_text(language, key)).click()
 
-
-def test_reported_paths_are_ignored_and_added(browser: Browser, servers: Cluster, tmp_path: Path) -> None:
     for node in servers.nodes:
         booted.disk_at(servers.machine(node), "/srv")  # The agent looks for no data below an overlay.
         shell(servers, node, "mkdir /srv/notes /srv/invoices /srv/drafts")
-        unit = shlex.quote(NOTES_UNIT.replace("User=notes", ""))
-        shell(servers, node, f"printf %s {unit} >/etc/systemd/system/notes.service; systemctl daemon-reload")
-    profile = ServiceProfile("notes.service", Prerequisites("n1", "notes.service"), data_directories=("/srv/notes",))
-    (manifest := tmp_path / "notes.yaml").write_text(render_manifest(profile, "notes", ["n1", "n2"], None))
-    servers.hasys("apply", "-f", str(manifest), "--wait", timeout=90)
-    with open_manager(browser, servers, "en") as page:
-        visit(page, "/clusters/demo/groups/notes")
-        shell(servers, "n1", WRITE_AS_THE_SERVICE)
-        for path, action in (("/srv/drafts", "Ignore"), ("/srv/invoices", "Add to the group")):
-            row = page.get_by_role("listitem").filter(has=page.get_by_text(f"data:{path}", exact=True))
-            row.scroll_into_view_if_needed(timeout=120_000)
-            page.screenshot(path=tmp_path / f"{Path(path).name}.png")
-            row.get_by_role("link", name=action).click()
-            confirm_proposal(page, "en", "protect.change", path)
-    servers.wait_redundant("notes", timeout=90)
-    assert shell(servers, "n2", "cat /srv/invoices/1; ls /srv/drafts").split() == ["paid"]
+    shell(servers, "n1", APPLICATION)
+    with open_manager(browser, servers, language) as page:
+        confirm, units = partial(confirm_proposal, page, language, tmp_path), "notes.service, search.service"
+        protecting.describe_service(page, language, node="n1", unit=units, address=ADDRESS, name="notes")
+        topics = (page_text(language, f"proposal.topic_{topic}") for topic in ("standby", "proof"))
+        confirm("protect.start", "search.service: ", "digest.timer: ", "/srv/notes", *topics)
+
+        first_process = shell(servers, "n1", "systemctl show -P MainPID notes")
+        shell(servers, "n2", "sed -i s/8001/8002/ /etc/systemd/system/search.service; systemctl daemon-reload")
+        wait_for_difference("search.service")
+        click(page, language, "differences.fix")
+        confirm("differences.fixApply", "n2: ", "/etc/systemd/system/search.service")
+        assert "8001" in shell(servers, "n2", "systemctl show -P ExecStart search")
+
+        shell(servers, "n1", WORKER + WRITE_AS_THE_SERVICE)
+        follow(page, "protect.addParts")
+        page.get_by_label(page_text(language, "protect.part_unit")).first.fill("worker")
+        page.keyboard.press("Enter")
+        confirm("protect.change", "worker.service: ")
+        follow(wait_for_difference("data:/srv/drafts"), "protect.ignoreReported")
+        confirm("protect.change", "/srv/drafts")
+        assert shell(servers, "n1", "systemctl show -P MainPID notes") == first_process
+        follow(wait_for_difference("data:/srv/invoices"), "protect.addReported")
+        confirm("protect.change", "/srv/invoices")
+    assert servers.wait_redundant("notes", timeout=90) == "n1"
+    servers.hasys("switchover", "notes", "--to", "n2", timeout=90)
+    found = shell(servers, "n2", "cat /srv/invoices/1; ls /srv/drafts; systemctl is-active worker")
+    assert found.split() == ["paid", "active"]

@@ -31,6 +31,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
 
 PASSWORD = "correct horse battery staple"
 ADMINISTRATOR = Rights(PASSWORD)
+INSTALL_WORKER = r"""
+printf '[Service]\nExecStart=/bin/sleep infinity\n' >/etc/systemd/system/worker.service; systemctl daemon-reload
+"""
+WORKER = (
+    "{apiVersion: hasys/v1, kind: SystemdUnit, metadata: {name: worker, group: shop}, spec: {unit: worker.service}}"
+)
 
 
 class Site:
@@ -188,6 +194,37 @@ def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, t
     _remove(tab, "n4")
     assert "n4" not in site.hasys("member", "list")
     site.assert_has_all_writes(n3)
+
+
+def test_new_machines_get_the_software_in_a_cluster_with_a_witness(site: Site, tab: Page, tmp_path: Path) -> None:
+    for node in ("n1", "n2"):
+        site.lab.machines[node].run("sh", "-ec", INSTALL_WORKER)
+    site.hasys("apply", "-f", "-", "--wait", feed=WORKER)
+    site.wait_ready_for_patching()
+    site.lab.power_off("n1")
+    successor = site.boot("n3")
+    site.wait_serving()
+    flows.replace_server(tab, "en", "n1", "n1", _addresses(successor), _run_on(successor), ADMINISTRATOR)
+    site.hasys("switchover", "shop", "--to", "n1")
+    successor.run("systemctl", "is-active", "worker")
+
+    n4, command = site.boot("n4"), tab.get_by_text(flows.JOIN_COMMAND)
+    _switch_to_korean(tab)
+    flows.describe_new_server(tab, "ko", "n4", _addresses(n4), role="Observer", groups=["shop"])
+    tab.get_by_label(page_text("ko", "servers.install")).uncheck()
+    tab.screenshot(path=tmp_path / "form.png", full_page=True)
+    click(tab, "ko", "servers.add")
+    wait_for(tab, "ko", command, ADMINISTRATOR)
+    _run_on(n4)(command.inner_text())
+    wait_for(tab, "ko", tab.locator("[data-failure]"), ADMINISTRATOR)
+    expect(tab.get_by_text("/etc/systemd/system/worker.service")).to_be_visible()
+    tab.screenshot(path=tmp_path / "plan.png", full_page=True)
+    n4.run("test", "!", "-e", "/etc/systemd/system/worker.service")
+    click(tab, "ko", "servers.installAndContinue")
+    wait_for(tab, "ko", tab.get_by_text(page_text("ko", "servers.joined", node="n4")), ADMINISTRATOR)
+    site.hasys("switchover", "shop", "--to", "n4")
+    n4.run("systemctl", "is-active", "worker")
+    site.assert_has_all_writes(n4)
 
 
 @proves("F16")
