@@ -2,7 +2,13 @@ import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { GroupViewSchema, NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
 import { OperationSpec_Type as Type } from '../src/generated/hasys/v1/objects_pb'
-import { getGroupActions, getNodeActions, setRiskAccepted, toArguments } from '../src/state/actions'
+import {
+  getGroupActions,
+  getNodeActions,
+  movesScheduledJobs,
+  setRiskAccepted,
+  toArguments,
+} from '../src/state/actions'
 import { getPermissions } from '../src/state/permissions'
 
 const defaults = { name: 'web', active: 'n1', phase: 'Running', nodes: { n1: 'Active', n2: 'Standby' } }
@@ -98,4 +104,18 @@ test('permissions follow from the role, and an administrator certificate needs n
   expect(getPermissions('Administrator').administer).toBe(true)
   expect(getPermissions('').operate).toBe(false)
   expect(getPermissions(undefined).operate).toBe(false)
+})
+
+test.each([
+  [{ type: Type.Switchover, group: 'shop' }, true],
+  [{ type: Type.Switchover, group: 'mail', node: 'n1' }, false],
+  [{ type: Type.Drain, node: 'n1' }, true],
+  [{ type: Type.Drain, node: 'n2' }, false],
+  [{ type: Type.Failover, group: 'shop' }, false],
+])('%o can wait for scheduled jobs: %s', (spec, expected) => {
+  const views = [
+    { name: 'shop', active: 'n1', resources: [{ kind: 'ScheduledJobs' }] },
+    { name: 'mail', active: 'n2', resources: [] },
+  ]
+  expect(movesScheduledJobs(spec, views as never)).toBe(expected)
 })

@@ -24,7 +24,7 @@ from hasys.workflows.membership.group_nodes import (
     load_group,
     node_names,
 )
-from hasys.workflows.operations import OperationFailed, run_operation_or_raise
+from hasys.workflows.operations import OperationFailed, run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
@@ -186,7 +186,7 @@ async def drain_node(client: Client, name: str, reason: str) -> None:
     running = _groups_to_restart(await client.status(), name)
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=reason)
     try:
-        await run_operation_or_raise(client, spec, DRAIN_TIMEOUT_SECONDS)
+        await run_operation_or_raise(client, with_job_wait(spec), DRAIN_TIMEOUT_SECONDS)
     except OperationFailed as error:
         raise Refused(
             msg("member_workflow.drain_failed", "cannot move the groups off the node: {message}", message=error)

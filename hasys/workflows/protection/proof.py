@@ -14,7 +14,7 @@ from hasys.util.waiting import Attempts
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.drill import run_drill
-from hasys.workflows.operations import run_operation_or_raise
+from hasys.workflows.operations import run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 POLL_SECONDS = 0.5
 MAX_DRILL_SECONDS = 3600.0
+_CANCEL_TIMEOUT_SECONDS = 30.0
 _REASON = "proof of protection"
 
 
@@ -74,7 +75,7 @@ async def prove_by_switchover(
     before, result = (await _reload(cluster, monitor)).status.proof.results[node], mpb.Proof()
     try:
         try:
-            await _switch_over(cluster, group, node, timeout)
+            await run_operation_or_raise(cluster, with_job_wait(_switchover(group, node)), timeout)
             cause = await wait_for_answer(cluster, monitor, timeout)
         except HasysError as error:
             cause = str(error)
@@ -91,9 +92,11 @@ async def _move_back(cluster: Client, group: str, origin: str, timeout: float) -
     cause = ""
     async for _ in Attempts(timeout, 4 * POLL_SECONDS):
         try:
+            await _cancel_waiting_switchover(cluster, group)
             status = (await cluster.get("Group", group)).group.status
             if status.assignment.node != origin:
-                await _switch_over(cluster, group, origin, timeout)
+                # Clients get errors meanwhile, so this move waits for no scheduled job.
+                await run_operation_or_raise(cluster, _switchover(group, origin), timeout)
                 return
             if status.phase in (Phase.RUNNING, Phase.DEGRADED) and not status.destination:
                 return
@@ -109,9 +112,16 @@ async def _move_back(cluster: Client, group: str, origin: str, timeout: float) -
     )  # fmt: skip
 
 
-async def _switch_over(cluster: Client, group: str, node: str, timeout: float) -> None:
-    spec = pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group, node=node, reason=_REASON)
-    await run_operation_or_raise(cluster, spec, timeout)
+async def _cancel_waiting_switchover(cluster: Client, group: str) -> None:
+    """A switchover that still waits for scheduled jobs would begin when nobody is left to undo it."""
+    for operation in (obj.operation for obj in (await cluster.list("Operation")).objects):
+        if (operation.spec.group, operation.spec.reason) == (group, _REASON) and operation.status.state == "Pending":
+            spec = pb.OperationSpec(type=pb.OperationSpec.Cancel, group=group, cancels=operation.metadata.name)
+            await run_operation_or_raise(cluster, spec, _CANCEL_TIMEOUT_SECONDS)
+
+
+def _switchover(group: str, node: str) -> pb.OperationSpec:
+    return pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group, node=node, reason=_REASON)
 
 
 async def _reload(cluster: Client, monitor: pb.Monitor) -> pb.Monitor:

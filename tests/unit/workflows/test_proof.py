@@ -35,7 +35,26 @@ def test_interrupted_switchover_moves_back_as_soon_as_it_can(monkeypatch: pytest
 
     monkeypatch.setattr(proof, "run_operation_or_raise", switch_over)
     monkeypatch.setattr(proof, "wait_for_answer", interrupt)
-    cluster = SimpleNamespace(get=AsyncMock(return_value=SimpleNamespace(group=group, monitor=MONITOR)))
+    cluster = AsyncMock(get=AsyncMock(return_value=SimpleNamespace(group=group, monitor=MONITOR)))
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(proof.prove_by_switchover(cluster, MONITOR, "n2", 60, print))
     assert moves == ["n2", "n1", "n1"]
+
+
+def test_interruption_cancels_a_switchover_that_waits_for_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    group, operations = pb.Group(status={"assignment": {"node": "n1"}, "phase": "Running"}), []
+
+    async def run(cluster, spec, timeout) -> None:
+        operations.append(
+            pb.Object(operation={"metadata": {"name": "op"}, "spec": spec, "status": {"state": "Pending"}})
+        )
+        if spec.job_wait.seconds:
+            asyncio.current_task().cancel()
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(proof, "run_operation_or_raise", run)
+    cluster = AsyncMock(get=AsyncMock(return_value=SimpleNamespace(group=group, monitor=MONITOR)))
+    cluster.list.return_value.objects = operations
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(proof.prove_by_switchover(cluster, MONITOR, "n2", 60, print))
+    assert [obj.operation.spec.cancels for obj in operations] == ["", "op"]

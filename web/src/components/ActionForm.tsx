@@ -1,4 +1,4 @@
-import { timestampFromMs } from '@bufbuild/protobuf/wkt'
+import { durationFromMs, timestampFromMs } from '@bufbuild/protobuf/wkt'
 import { Alert, Button, Checkbox, Radio, TextInput } from '@mantine/core'
 import { keepPreviousData, useMutation, useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
@@ -8,11 +8,14 @@ import { useI18n } from '../i18n/format'
 import {
   type Action,
   getActionSubject,
+  JOB_WAIT_MINUTES,
+  movesScheduledJobs,
   type OperationInit,
   setRiskAccepted,
   toArguments,
 } from '../state/actions'
 import { chooseCommandNode } from '../state/recovery'
+import { getGroupViews } from '../state/servers'
 import type { Cluster } from '../state/snapshot'
 import { useTasks } from '../state/tasks'
 import { parseLocalTime, useTimeZone } from '../state/timeZone'
@@ -54,8 +57,12 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
     gcTime: 0,
     retry: false,
   })
+  const [waitsForJobs, setWaitsForJobs] = useState(true)
+  const hasJobs = movesScheduledJobs(spec, getGroupViews(cluster))
+  const jobWait = hasJobs && waitsForJobs ? durationFromMs(JOB_WAIT_MINUTES * 60_000) : undefined
   const startMutation = useMutation({
-    mutationFn: () => rpc(Operations.method.create, { spec: { ...spec, reason }, requestId }, cluster.id),
+    mutationFn: () =>
+      rpc(Operations.method.create, { spec: { ...spec, reason, jobWait }, requestId }, cluster.id),
     onSuccess: (operation) => onStarted(operation.metadata?.name ?? ''),
   })
   const subject = getActionSubject(action)
@@ -101,6 +108,14 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
           onChange={(event) => setAccepted(setRiskAccepted(accepted, risk, event.currentTarget.checked))}
         />
       ))}
+      {hasJobs && (
+        <Checkbox
+          label={t('action.jobWait')}
+          description={t('action.jobWaitHint', { minutes: JOB_WAIT_MINUTES })}
+          checked={waitsForJobs}
+          onChange={(event) => setWaitsForJobs(event.currentTarget.checked)}
+        />
+      )}
       {action.time && (
         <TextInput
           type="datetime-local"

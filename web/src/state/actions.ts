@@ -183,6 +183,22 @@ export function setRiskAccepted(
   return isAccepted ? [...accepted, risk] : accepted.slice(0, accepted.indexOf(risk))
 }
 
+/** How long a planned move waits for running scheduled jobs, as on the command line. */
+export const JOB_WAIT_MINUTES = 10
+
+/** Return whether the operation is a planned move that could interrupt the scheduled jobs of a group. */
+export function movesScheduledJobs(
+  { type, group, node }: OperationInit,
+  views: readonly GroupView[],
+): boolean {
+  // A switchover can take other groups of the same node along.
+  const source =
+    type === Type.Drain ? node : type === Type.Switchover && views.find(({ name }) => name === group)?.active
+  return views.some(
+    (view) => source && view.active === source && view.resources.some(({ kind }) => kind === 'ScheduledJobs'),
+  )
+}
+
 /** Return the arguments of the hasys command for an operation that only administrators may create. */
 export function toArguments(spec: OperationInit): string[] {
   const { type, group = '', node = '', role = '', reason, acceptLoss, acceptMixture } = spec
