@@ -18,13 +18,15 @@ _DISK_TYPES = frozenset(("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", 
 _TRANSIENT_DIRECTORY = re.compile(
     r"/(([^/]*[-_.])?(logs?|caches?|te?mp)|run|locks?|pids|__pycache__|templates_c|work/Catalina|lost\+found|"
     r"[^/]*\.quarantine|\.(hasys[^/]*|git|ssh|gnupg|pki|npm|java|m2|gradle|composer|bundle|passenger|wp-cli|ansible|"
-    r"fontconfig|oracle_jre_usage|snapshots|zfs|config/libreoffice))/",
+    r"fontconfig|oracle_jre_usage|snapshots|zfs|config/libreoffice)|"
+    # The layers of containers, wherever their engine keeps them.
+    r"(overlay2?|vfs/dir|btrfs/subvolumes)/[0-9a-z]{25,}(-init)?|io\.containerd\.snapshotter\.[^/]+)/",
     re.IGNORECASE,
 )
 _TRANSIENT_FILE = re.compile(
     # A log with only digits in its name is a segment of a database or a message queue.
-    r"\.[^.]*|.*~|(?!\d+\.log$)(.*[-_.])?(log|out|err)([-_.][\d._-]+)?(\.(txt|gz|xz|bz2|zst|old))?|core(\.\d+)?|"
-    r"(.*[-_.])?(pid|lock|lck|te?mp|swp|part|pyc|cache|stamp|hprof)|dead\.letter|random_seed",
+    r"\.[^.]*|.*~|(?!\d+\.log$)(.*[-_.])?(log|out|err)([-_.][\d._-][\d._:TZ-]*)?(\.(txt|gz|xz|bz2|zst|zip|old))?|"
+    r"core(\.\d+)?|(.*[-_.])?(pid|lock|lck|te?mp|swp|part|pyc|cache|stamp|hprof)|dead\.letter|random_seed",
     re.IGNORECASE,
 )
 _MACHINE_STATE = re.compile(

@@ -9,6 +9,7 @@ import stat
 from collections import deque
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from itertools import islice
 
 from hasys.comparison import processes
 from hasys.comparison.data_paths import DataScope
@@ -38,6 +39,16 @@ def walk(scope: DataScope, root: str) -> Iterator[tuple[str, os.stat_result]]:
                     continue
                 pending.append(path)
             yield path, info
+
+
+def find_example(scope: DataScope, path: str) -> tuple[str, os.stat_result] | None:
+    """Return the data file at a path that the watch has reported, or one of those in a reported directory."""
+    if not path.endswith("/"):
+        return (path, info) if (info := scope.stat_data(path)) else None
+    if not scope.contains_directory(directory := path.rstrip("/")) or os.path.islink(scope.root + directory):
+        return None
+    entries = islice(walk(scope, directory), MAX_DIRECTORY_ENTRIES)
+    return next((entry for entry in entries if stat.S_ISREG(entry[1].st_mode)), None)
 
 
 def select_exclusive_users(uids: Collection[int], cgroups: Collection[str]) -> list[pwd.struct_passwd]:

@@ -11,12 +11,12 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Collection, Mapping
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 
 from hasys.comparison import processes
 from hasys.comparison.data_paths import DataScope, is_disk
 from hasys.comparison.machine import is_below, is_remote, read_virtual_file
-from hasys.linux.fanotify import Directory, Write, WriteNotifier, open_directory
+from hasys.linux.fanotify import Directory, NameNotifier, Notifier, Write, WriteNotifier, open_directory
 from hasys.linux.fork_log import ForkLog
 from hasys.model.mount_table import parse_mountinfo
 
@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
 
 UNKNOWN_WRITER = ""
 """Stands for the group of a process that has exited and has no living ancestor in a group."""
-CPU_SHARE, CPU_BURST_SECONDS = 0.003, 0.1
-"""The share of a core that the watch may use on average, and the time that it may use in advance."""
-MARK_SECONDS = 10.0
-"""The interval at which new mounts and mount namespaces are added."""
+CPU_SHARE, CPU_BURST_SECONDS = 0.002, 0.06
+"""The share of a core that each queue may use on average, and the time that it may use in advance."""
+MARK_SECONDS, MARK_CPU_SHARE = 10.0, 0.001
+"""The interval at which new mounts and mount namespaces are added, and the share of a core for that."""
 MUTE_SECONDS = 60.0
 BUSY_FILE_EVENTS, BUSY_DIRECTORY_EVENTS = 4, 50
 """The number of events after which a file or a directory is muted for the rest of ``MUTE_SECONDS``."""
@@ -65,7 +65,10 @@ class WriteWatch:
         self.watch({})
 
     def take(self) -> tuple[dict[str, dict[str, float]], bool]:
-        """Return and forget when each group first wrote each file, and whether any write may be missing."""
+        """Return and forget when each group first wrote each file, and whether any write may be missing.
+
+        A path that ends with a slash is a directory that the group has moved there.
+        """
         return self._written.take()
 
 
@@ -95,6 +98,23 @@ class _WrittenFiles:
         return result
 
 
+class _Queue:
+    """One kind of event. Each has its own capacity and CPU time, so that a flood of one does not hide the other."""
+
+    def __init__(self, notifier: Notifier) -> None:
+        self.notifier = notifier
+        self.counts: Counter[Directory | tuple[Directory, bytes]] = Counter()
+        self.muted = 0
+        self.paused_until = -math.inf
+
+    def charge(self, cpu_seconds: float, now: float) -> None:
+        self.paused_until = max(self.paused_until, now - CPU_BURST_SECONDS / CPU_SHARE) + cpu_seconds / CPU_SHARE
+
+    def unmute(self) -> None:
+        self.muted, self.counts = 0, Counter()
+        self.notifier.unmute_all()
+
+
 class _Reader:
     """The thread that watches one set of groups."""
 
@@ -106,13 +126,16 @@ class _Reader:
             group: processes.compile_cgroups(paths) for group, paths in cgroups.items()
         }
         self._managed, self._root, self._written = managed, root, written
-        self._counts: Counter[Directory | tuple[Directory, bytes]] = Counter()
-        self._muted = 0
         self._stopped = threading.Event()
-        self._notifier = WriteNotifier()
-        self._forks = ForkLog()
-        self._mark_mounts()
-        self._wake_reader, self._wake_writer = os.pipe()
+        with ExitStack() as stack:
+            self._writes = stack.enter_context(closing(WriteNotifier()))
+            self._names = stack.enter_context(closing(NameNotifier()))
+            self._forks = stack.enter_context(closing(ForkLog()))
+            self._mark_mounts()
+            self._wake_reader, self._wake_writer = os.pipe()
+            stack.callback(os.close, self._wake_reader)
+            self._resources = stack.pop_all()
+        self._queues = _Queue(self._names), _Queue(self._writes)
         self._thread = threading.Thread(target=self._run, name="write-watch", daemon=True)
         self._thread.start()
 
@@ -122,27 +145,38 @@ class _Reader:
         self._thread.join(MARK_SECONDS)
 
     def _run(self) -> None:
-        with closing(self._notifier), closing(self._forks), open(self._wake_reader, "rb") as wake:
-            poller = select.poll()
-            poller.register(self._notifier, select.POLLIN)
-            poller.register(wake, select.POLLIN)
+        with self._resources:
             marked_at = unmuted_at = time.monotonic()
-            paid_until, used = -math.inf, time.thread_time()
+            used = time.thread_time()
             while not self._stopped.is_set():
-                poller.poll(1000 * max(0.0, marked_at + MARK_SECONDS - time.monotonic()))
-                self._read_events()
+                ready = self._wait(marked_at + MARK_SECONDS)
                 now = time.monotonic()
-                if now >= marked_at + MARK_SECONDS:
-                    marked_at = now
-                    self._mark_mounts()
+                for queue in ready:
+                    self._read_events(queue)
+                    previous, used = used, time.thread_time()
+                    queue.charge(used - previous, now)
                 if now >= unmuted_at + MUTE_SECONDS:
-                    unmuted_at, self._muted, self._counts = now, 0, Counter()
-                    self._notifier.unmute_all()
-                previous, used = used, time.thread_time()
-                paid_until = max(paid_until, now - CPU_BURST_SECONDS / CPU_SHARE) + (used - previous) / CPU_SHARE
-                if paid_until > now:
-                    self._stopped.wait(paid_until - now)
-            self._read_events()
+                    unmuted_at = now
+                    for queue in self._queues:
+                        queue.unmute()
+                if now >= marked_at + MARK_SECONDS:
+                    self._mark_mounts()
+                    previous, used = used, time.thread_time()
+                    marked_at = now + max(0.0, (used - previous) / MARK_CPU_SHARE - MARK_SECONDS)
+            for queue in self._queues:
+                self._read_events(queue)
+
+    def _wait(self, deadline: float) -> list[_Queue]:
+        """Return the queues that have events and CPU time left, at the latest when a pause or the deadline ends."""
+        poller, now = select.poll(), time.monotonic()
+        poller.register(self._wake_reader, select.POLLIN)
+        for queue in self._queues:
+            if queue.paused_until > now:
+                deadline = min(deadline, queue.paused_until)
+            else:
+                poller.register(queue.notifier, select.POLLIN)
+        readable = dict(poller.poll(1000 * max(0.0, deadline - now)))
+        return [queue for queue in self._queues if queue.notifier.fileno() in readable]
 
     def _mark_mounts(self) -> None:
         self._scope = DataScope(self._managed, root=self._root)
@@ -151,9 +185,10 @@ class _Reader:
         # A bind mount comes before the whole file system, because it has the path that the application uses.
         for mount in sorted(self._scope.mounts, key=lambda mount: -len(mount.root)):
             with suppress(OSError):  # A Btrfs subvolume has no usable file handles.
-                self._notifier.watch_mount(mount.point)
+                self._writes.watch_mount(mount.point)
                 self._points.setdefault(os.statvfs(mount.point).f_fsid, []).append(mount.point)
                 devices.add(mount.device)
+                self._names.watch_file_system(mount.point)
         with suppress(OSError):
             namespaces = {os.readlink("/proc/self/ns/mnt")}
             for pid in processes.list_members(self._cgroups):
@@ -168,14 +203,14 @@ class _Reader:
         for mount in mounts:
             if mount.writable and is_disk(mount) and mount.device in devices and not is_below(mount.point, *off_limits):
                 with suppress(OSError):
-                    self._notifier.watch_mount(f"/proc/{pid}/root{mount.point}")
+                    self._writes.watch_mount(f"/proc/{pid}/root{mount.point}")
 
-    def _read_events(self) -> None:
-        writes, has_overflowed = self._notifier.read()
+    def _read_events(self, queue: _Queue) -> None:
+        writes, has_overflowed = queue.notifier.read()
         if has_overflowed:
             self._written.note_loss()
-        if len(self._counts) > MAX_COUNTED:
-            self._counts.clear()
+        if len(queue.counts) > MAX_COUNTED:
+            queue.counts.clear()
         groups = {pid: self._find_group(pid) for pid in {write.pid for write in writes}}  # First, before they exit.
         paths: dict[Directory, str] = {}
         for write in writes:
@@ -184,7 +219,7 @@ class _Reader:
                     paths[write.directory] = self._find_path(write.directory)
                 if paths[write.directory]:
                     self._written.add(group, os.path.join(paths[write.directory], os.fsdecode(write.name)))
-            self._mute_if_busy(write)
+            self._mute_if_busy(queue, write)
 
     def _find_group(self, pid: int) -> str | None:
         """Return the group of a process or of its closest living ancestor, or None for a living stranger."""
@@ -210,18 +245,19 @@ class _Reader:
                         return path
         return ""
 
-    def _mute_if_busy(self, write: Write) -> None:
-        file = write.directory, write.name
-        self._counts[file] += 1
-        if self._counts[file] > BUSY_FILE_EVENTS and self._counts[file] % BUSY_DIRECTORY_EVENTS:
+    def _mute_if_busy(self, queue: _Queue, write: Write) -> None:
+        file, counts = (write.directory, write.name), queue.counts
+        counts[file] += 1
+        if counts[file] > BUSY_FILE_EVENTS and counts[file] % BUSY_DIRECTORY_EVENTS:
             return  # One busy log must not mute its directory, unless it is replaced all the time.
-        self._counts[write.directory] += 1
-        is_directory_busy = self._counts[write.directory] == BUSY_DIRECTORY_EVENTS
-        if self._muted < MAX_MUTED and (is_directory_busy or self._counts[file] == BUSY_FILE_EVENTS):
-            self._muted += 1
+        counts[write.directory] += 1
+        is_directory_busy = counts[write.directory] == BUSY_DIRECTORY_EVENTS
+        is_file_busy = counts[file] == BUSY_FILE_EVENTS and queue.notifier is self._writes
+        if queue.muted < MAX_MUTED and (is_directory_busy or is_file_busy):
+            queue.muted += 1
             for point in self._points.get(write.directory.file_system, ())[-1:]:
                 with suppress(OSError), open_directory(write.directory, point) as descriptor:
                     if is_directory_busy:
-                        self._notifier.mute_directory(descriptor)
+                        queue.notifier.mute_directory(descriptor)
                     else:
-                        self._notifier.mute_file(descriptor, write.name)
+                        self._writes.mute_file(descriptor, write.name)

@@ -92,8 +92,8 @@ class WrittenDataTracker:
         written, listed = dict(self._record.written), set[str]()
         for file in [file for file, written_at in self._pending.items() if abs(now - written_at) >= SETTLE_SECONDS]:
             written_at, directory = self._pending.pop(file), os.path.dirname(file)
-            if info := scope.stat_data(file):
-                self._add(scope, written, file, info)
+            if example := owner_search.find_example(scope, file):
+                self._add(scope, written, *example)
             elif directory not in listed and scope.is_gone(file) and scope.can_replicate(directory):
                 listed.add(directory)  # The file may have been renamed.
                 for other, info in _list_files(scope, directory, written_at - _TIMESTAMP_TOLERANCE_SECONDS):

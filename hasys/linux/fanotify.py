@@ -1,4 +1,4 @@
-"""Receive a notification for each write through a mount. This needs Linux 5.9. Source: fanotify(7).
+"""Receive a notification for each write or each new file name. This needs Linux 5.9. Source: fanotify(7).
 
 The events contain file handles, not descriptors. They therefore keep no mount busy, and no writer waits for the reader.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import struct
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
@@ -15,7 +16,9 @@ from hasys.linux.syscalls import call_libc
 
 _CLOEXEC, _NONBLOCK, _REPORT_DFID_NAME = 0x1, 0x2, 0xC00
 _MODIFY, _QUEUE_OVERFLOW, _EVENT_ON_CHILD = 0x2, 0x4000, 0x0800_0000
+_MOVED_TO, _CREATE, _ON_DIRECTORY = 0x80, 0x100, 0x4000_0000
 _ADD, _DONT_FOLLOW, _MOUNT, _IGNORED_MASK, _IGNORED_SURVIVES_MODIFY, _FLUSH = 0x1, 0x4, 0x10, 0x20, 0x40, 0x80
+_FILE_SYSTEM = 0x100
 _AT_FDCWD = -100
 _INFO_DFID_NAME = 2
 _METADATA = struct.Struct("=I4xQ4xi")
@@ -35,15 +38,15 @@ class Directory(NamedTuple):
 
 
 class Write(NamedTuple):
-    """One or more writes of a process to a file."""
+    """One or more writes of a process to a file, or the creation of a name."""
 
     pid: int
-    """0 for a process that is outside the reader's PID namespace."""
     directory: Directory
     name: bytes
+    """It ends with a slash for a directory that was moved here."""
 
 
-class WriteNotifier:
+class Notifier(ABC):
     """A fanotify group. The constructor and the methods that change marks raise ``OSError``."""
 
     def __init__(self) -> None:
@@ -55,6 +58,46 @@ class WriteNotifier:
     def close(self) -> None:
         os.close(self._descriptor)
 
+    @abstractmethod
+    def mute_directory(self, directory: int) -> None:
+        """Have the kernel drop the events of all files directly in an open directory."""
+
+    def unmute_all(self) -> None:
+        self._mark(_FLUSH, 0, _AT_FDCWD, b"/")
+
+    def read(self) -> tuple[list[Write], bool]:
+        """Return the oldest events, and whether the kernel has dropped any because the queue was full.
+
+        The events of processes outside the reader's PID namespace, such as those of a container's host, are left out.
+        """
+        try:
+            data = os.read(self._descriptor, _READ_BYTES)
+        except BlockingIOError:
+            return [], False
+        writes, has_overflowed, offset = [], False, 0
+        while offset < len(data):
+            length, mask, pid = _METADATA.unpack_from(data, offset)
+            has_overflowed |= bool(mask & _QUEUE_OVERFLOW)
+            is_new_directory = mask & _ON_DIRECTORY and not mask & _MOVED_TO
+            if pid and length > _METADATA.size + _INFO.size and not is_new_directory:
+                kind, low, high, size = _INFO.unpack_from(data, offset + _METADATA.size)
+                start = offset + _METADATA.size + _INFO.size
+                if kind == _INFO_DFID_NAME:
+                    directory = Directory(high << 32 | low, data[start - _HANDLE_HEADER_BYTES : start + size])
+                    name = data[start + size : offset + length].partition(b"\0")[0]
+                    writes.append(Write(pid, directory, name + b"/" if mask & _ON_DIRECTORY else name))
+            offset += length
+        return writes, has_overflowed
+
+    def _mark(self, flags: int, mask: int, directory: int, path: bytes) -> None:
+        import ctypes  # imported lazily because it costs memory
+
+        call_libc("fanotify_mark", self._descriptor, flags, ctypes.c_uint64(mask), directory, path)
+
+
+class WriteNotifier(Notifier):
+    """Reports changes to the contents of files."""
+
     def watch_mount(self, path: str) -> None:
         """Report the writes through the mount at a path. Its copy in another namespace needs its own call."""
         self._mark(_ADD | _MOUNT | _DONT_FOLLOW, _MODIFY, _AT_FDCWD, os.fsencode(path))
@@ -64,36 +107,20 @@ class WriteNotifier:
         self._mark(_ADD | _DONT_FOLLOW | _IGNORED_MASK | _IGNORED_SURVIVES_MODIFY, _MODIFY, directory, name)
 
     def mute_directory(self, directory: int) -> None:
-        """Have the kernel drop the events of all files directly in an open directory."""
         self.mute_file(directory, b".")
         self._mark(_ADD, _EVENT_ON_CHILD, directory, b".")  # This extends the ignored mask to the children.
 
-    def unmute_all(self) -> None:
-        self._mark(_FLUSH, 0, _AT_FDCWD, b"/")
 
-    def read(self) -> tuple[list[Write], bool]:
-        """Return the oldest events, and whether the kernel has dropped any because the queue was full."""
-        try:
-            data = os.read(self._descriptor, _READ_BYTES)
-        except BlockingIOError:
-            return [], False
-        writes, has_overflowed, offset = [], False, 0
-        while offset < len(data):
-            length, mask, pid = _METADATA.unpack_from(data, offset)
-            has_overflowed |= bool(mask & _QUEUE_OVERFLOW)
-            if length > _METADATA.size + _INFO.size:
-                kind, low, high, size = _INFO.unpack_from(data, offset + _METADATA.size)
-                start = offset + _METADATA.size + _INFO.size
-                if kind == _INFO_DFID_NAME:
-                    directory = Directory(high << 32 | low, data[start - _HANDLE_HEADER_BYTES : start + size])
-                    writes.append(Write(pid, directory, data[start + size : offset + length].partition(b"\0")[0]))
-            offset += length
-        return writes, has_overflowed
+class NameNotifier(Notifier):
+    """Reports files that are created, linked or renamed, and directories that are renamed."""
 
-    def _mark(self, flags: int, mask: int, directory: int, path: bytes) -> None:
-        import ctypes  # imported lazily because it costs memory
+    def watch_file_system(self, path: str) -> None:
+        """Report the new names on the whole file system of a path. The kernel cannot limit them to one mount."""
+        events = _CREATE | _MOVED_TO | _ON_DIRECTORY
+        self._mark(_ADD | _FILE_SYSTEM | _DONT_FOLLOW, events, _AT_FDCWD, os.fsencode(path))
 
-        call_libc("fanotify_mark", self._descriptor, flags, ctypes.c_uint64(mask), directory, path)
+    def mute_directory(self, directory: int) -> None:
+        self._mark(_ADD | _IGNORED_MASK | _IGNORED_SURVIVES_MODIFY, _CREATE | _MOVED_TO, directory, b".")
 
 
 @contextmanager

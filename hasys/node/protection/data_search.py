@@ -94,8 +94,9 @@ def find_data(
         roots = set(find_owned_directories(scope, owner_search.select_exclusive_users(uids, cgroups)))
         time.sleep(max(0.0, deadline - time.monotonic()))
     files = set[str]()
-    for file in watch.take()[0].get(_APPLICATION, ()):
-        if (info := scope.stat_data(file)) and not is_backup(file):
+    examples = (owner_search.find_example(scope, path) for path in watch.take()[0].get(_APPLICATION, ()))
+    for file, info in filter(None, examples):
+        if not is_backup(file):
             root = scope.find_root(file, info)
             (files if root == file else roots).add(root)
     outermost = sorted(path for path in roots if not is_below(path, *roots - {path}))

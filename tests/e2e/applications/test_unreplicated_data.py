@@ -15,11 +15,15 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 _SANDBOX = """mkdir -p /etc/systemd/system/php8.2-fpm.service.d
 printf '[Service]\\nPrivateTmp=yes\\n' >/etc/systemd/system/php8.2-fpm.service.d/sandbox.conf
+echo upload_tmp_dir=/data/tmp >/etc/php/8.2/fpm/conf.d/uploads.ini
+usermod -s /bin/sh www-data  # The owner of a file then proves nothing, so only the watch can find it.
 systemctl daemon-reload; systemctl restart php8.2-fpm"""
 _NEW_FEATURES = """set -e
-install -d -o www-data /data/{scans,scratch,logs}; mkdir /data/{wiki,foreign}
+install -d -o www-data /data/{scans,scratch,logs,tmp,photos}; mkdir /data/{wiki,foreign}
 echo '<?php system("for d in scans scratch logs; do cp /etc/hostname /data/\\$d/1; done; rm /data/scratch/1");' \\
   >/var/www/shop/public/scan.php
+echo '<?php $f = $_FILES["f"]["tmp_name"]; $inode = fileinode($f); move_uploaded_file($f, "/data/photos/1");
+  echo fileinode("/data/photos/1") == $inode ? "renamed" : "copied";' >/var/www/shop/public/upload.php
 echo wiki | tee /data/wiki/index.html /data/foreign/file
 echo 'server { listen 82; root /data/wiki; }' >/etc/nginx/sites-enabled/wiki
 useradd -g www-data kim; install -d -o kim /var/www/shop/kim"""
@@ -59,13 +63,16 @@ def test_later_data_is_reported_until_it_is_added_or_ignored(images: Images) -> 
     with open_office(images, SHOP, second=SHOP_PACKAGES) as office:
         for name in ("n1", "n2"):
             office[name].run(_SANDBOX)
-        protected = office.sh("n1", f"hasys protect nginx --group shop --address {VIP} --proof none --yes")
+        protected = office.sh("n1", f"hasys protect nginx php8.2-fpm --group shop --address {VIP} --proof none --yes")
         assert "/data/invoices" in protected.output
         wait_for_breaking(office, "n1")
-        office["n2"].run("mkdir /data/wiki")
+        office["n2"].run("mkdir /data/wiki; install -d -o www-data /data/tmp")
         office["n1"].run(_NEW_FEATURES)
         office.lab.client.run("curl", "-fs", "--noproxy", "*", f"http://{VIP}/scan.php", f"http://{VIP}/?add=1")
-        wait_for_breaking(office, "n1", "data:/data/scans", "data:/data/wiki", "user:kim")
+        upload = ("curl", "-fs", "--noproxy", "*", "-F", "f=photo;filename=a.jpg", f"http://{VIP}/upload.php")
+        assert office.lab.client.run(*upload) == "renamed"
+        wait_for_breaking(office, "n1", "data:/data/scans", "data:/data/photos", "data:/data/wiki", "user:kim")
+        office["n1"].run("rm /data/photos/1")
 
         office.sh("n1", "hasys switchover shop --yes")
         office["n1"].power_off()

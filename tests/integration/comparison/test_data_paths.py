@@ -62,6 +62,7 @@ def user(home: str, shell: str = "/usr/sbin/nologin") -> pwd.struct_passwd:
         "/var/lib/nginx/body/1", "/var/lib/sudo/ts/app", "/var/lib/logrotate/status", "/var/lib/systemd/timers/a",
         "/var/spool/exim4/db/retry", "/var/spool/postfix/maildrop/A", "/var/mail/admin", "/var/lib/hasys/a",
         "/data/skipped/a", "/var/lib/docker/overlay2/a/diff/b", "/etc/shadow",
+        f"/data/docker/overlay2/{'a' * 64}/diff/b", "/opt/crm/app.log.2027-01-01T10:00", "/opt/crm/app.log.1.zip",
     ],
 )  # fmt: skip
 def test_file_is_not_lasting_data(tree: Tree, path: str) -> None:
@@ -100,6 +101,12 @@ def test_deleted_file_does_not_count_but_a_renamed_one_does(tree: Tree) -> None:
     os.utime(tree.create("/srv/scratch/README"), (0, 0))
     tree.create("/srv/state/state.json")
     assert tree.settle("/srv/scratch/a", "/srv/state/state.json.tmp") == ["/srv/state"]
+
+
+def test_moved_directory_counts_if_it_has_data(tree: Tree) -> None:
+    for path in ("/srv/albums/17/large/a.jpg", "/srv/runs/17/run.log", "/srv/site/cache/page"):
+        tree.create(path)
+    assert tree.settle("/srv/albums/17/", "/srv/runs/17/", "/srv/site/cache/", "/srv/gone/") == ["/srv/albums"]
 
 
 def test_finding_lasts_until_the_newer_files_are_gone(tree: Tree) -> None:

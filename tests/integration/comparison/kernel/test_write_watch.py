@@ -14,7 +14,7 @@ import pytest
 from hasys.comparison import write_watch
 from hasys.comparison.write_watch import WriteWatch
 from hasys.lab.shell import until
-from hasys.linux.fanotify import WriteNotifier, open_directory
+from hasys.linux.fanotify import NameNotifier, WriteNotifier, open_directory
 from hasys.linux.fork_log import ForkLog
 from hasys.resources.application.cgroup import Cgroup
 from tests.support.watched_disk import application_cgroup, mounted_disk
@@ -77,6 +77,38 @@ def test_only_writes_of_the_group_are_reported(disk: Path, cgroup: Cgroup, wrapp
         assert wait_for("/data/last") == {"/data/\udcb0\udca1", "/data/last"}
 
 
+@pytest.mark.parametrize(
+    ("command", "path"),
+    [
+        ("mv tmp/upload/a data", "/data/a"),
+        ("ln tmp/upload/a data", "/data/a"),
+        ("mkdir data/empty; mv tmp/upload data", "/data/upload/"),
+        ("mkdir -p data/x/y/z; mv tmp/upload/a data/x/y/z", "/data/x/y/z/a"),
+        ("unshare --mount cp tmp/upload/a data", "/data/a"),
+    ],
+    ids=["rename", "link", "directory", "new parents", "short-lived namespace"],
+)
+def test_file_that_is_put_in_place_is_reported(disk: Path, cgroup: Cgroup, command: str, path: str) -> None:
+    with application(cgroup, disk) as run, watching(disk, cgroup) as wait_for:
+        run("mkdir -p tmp/upload; echo x >tmp/upload/a; echo x >tmp/foreign")
+        (disk / "tmp/foreign").rename(disk / "data/foreign")
+        run(command)
+        assert wait_for(path) == {path}
+
+
+def test_new_file_is_reported_while_writes_overflow(disk: Path, cgroup: Cgroup) -> None:
+    files = [disk / f"load/{number // 4}/{number}" for number in range(30_000)]
+    for file in files:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+    with application(cgroup, disk) as run, watching(disk, cgroup) as wait_for:
+        for file in files:
+            with file.open("ab") as stream:
+                stream.write(b"x")
+        run("echo x >data/invoice")
+        assert wait_for("/data/invoice") == {"/data/invoice"}
+
+
 def test_every_short_lived_grandchild_is_attributed(disk: Path, cgroup: Cgroup) -> None:
     with application(cgroup, disk) as run, watching(disk, cgroup) as wait_for:
         run("for n in $(seq 30); do ( (echo x >data/$n); true ); done; echo x >data/last")
@@ -95,7 +127,7 @@ def test_deleted_directory_and_unsupported_mount_do_not_stop_the_watch(disk: Pat
         run("mkdir l u w m; mount -t overlay -o lowerdir=l,upperdir=u,workdir=w overlay m")
         with watching(disk, cgroup) as wait_for:
             run("echo x >m/a; for n in $(seq 20); do mkdir d; echo x >d/a; rm -r d; done; echo x >data/last")
-            assert wait_for("/data/last") <= {"/data/last", "/d/a"}
+            assert wait_for("/data/last") <= {"/data/last", "/d/a", "/u/a"}
 
 
 def test_write_on_a_second_disk_has_its_full_path(disk: Path, cgroup: Cgroup, tmp_path: Path) -> None:
@@ -108,9 +140,10 @@ def test_write_on_a_second_disk_has_its_full_path(disk: Path, cgroup: Cgroup, tm
 def test_full_queue_blocks_neither_a_writer_nor_an_unmount(tmp_path: Path) -> None:
     setting = Path("/proc/sys/fs/fanotify/max_queued_events")
     capacity = int(setting.read_text()) if setting.exists() else 16384
-    with closing(WriteNotifier()) as notifier:
+    with closing(WriteNotifier()) as notifier, closing(NameNotifier()) as names:
         with mounted_disk(tmp_path / "image", tmp_path / "root") as root:
             notifier.watch_mount(str(root))
+            names.watch_file_system(str(root))
             for number in range(capacity + 1):
                 (root / str(number)).write_bytes(b"x")
         assert any(notifier.read()[1] for _ in range(capacity))
@@ -132,6 +165,16 @@ def test_muted_files_cause_no_events(disk: Path) -> None:
             assert write("data/b", "data/c", "d") == [b"d"]
         notifier.unmute_all()
         assert write("data/a") == [b"a"]
+
+
+def test_muted_directory_reports_no_names(disk: Path) -> None:
+    with closing(NameNotifier()) as notifier:
+        notifier.watch_file_system(str(disk))
+        (disk / "data/a").touch()
+        with open_directory(notifier.read()[0][0].directory, str(disk)) as directory:
+            notifier.mute_directory(directory)
+        (disk / "data/a").rename(disk / "data/b").rename(disk / "c")
+        assert [event.name for event in notifier.read()[0]] == [b"c"]
 
 
 def test_kernel_without_fanotify_reports_nothing(disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
