@@ -33,6 +33,15 @@ def slice_of(project: str) -> str:
     return f"compose_{project.replace('-', '.')}.slice"
 
 
+def stray_cgroup_of(project: str, container: str = "*") -> str:
+    """Return the cgroup for the processes of a container that was created outside the project's slice."""
+    return f"system.slice/docker-{container}.scope/{slice_of(project).removesuffix('.slice')}"
+
+
+def fenced_cgroups_of(project: str) -> tuple[str, ...]:
+    return slice_of(project), stray_cgroup_of(project)
+
+
 def runtime_directory_of(unit: str) -> str:
     """Return the directory that exists while a project's unit runs."""
     return f"/run/{unit.removesuffix('.service')}"

@@ -9,8 +9,9 @@ import stat
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.linux import cgroup, cgroup_migration
 from hasys.model.coded_messages import msg
-from hasys.model.compose import runtime_directory_of, slice_of, unit_of
+from hasys.model.compose import runtime_directory_of, slice_of, stray_cgroup_of, unit_of
 from hasys.model.errors import Refused
 from hasys.node.compose import layers
 from hasys.node.compose import project as projects
@@ -42,6 +43,24 @@ def take_over(name: str) -> None:
     containers = list_containers(name)
     remove_restart_policies(containers)
     stop(containers)
+
+
+def expose_to_fence(container: Container) -> bool:
+    """Let a fence reach a running container outside the slice, and return whether that was possible.
+
+    The processes stay below the container's own scope, so that Docker's limits and commands still apply to them.
+    """
+    if container.details["HostConfig"]["CgroupParent"] not in ("", "system.slice"):
+        return False
+    target = Path(f"{cgroup.mount_point()}/{stray_cgroup_of(container.label('project'), container.id)}")
+    try:
+        cgroup_migration.move_until_none_left(
+            lambda: set(cgroup.processes(target.parent)).difference(cgroup.processes(target)), target
+        )
+    except OSError as error:
+        log.warning("cannot move the processes of %s: %s", container.service, error)
+        return not cgroup.is_populated(target.parent)
+    return True
 
 
 def stop(containers: Sequence[Container]) -> None:

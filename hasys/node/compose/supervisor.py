@@ -59,6 +59,7 @@ class Supervisor:
         self._slice = f"{cgroup.mount_point()}/{slice_of(project.name)}"
         self._inputs = self._read_signatures()
         self._is_valid = True
+        self._expects_stray = False
         self._scopes: list[str] = []
         self._other_scopes: list[str] = []
         self._states: list[tuple[str, str]] = []
@@ -85,7 +86,9 @@ class Supervisor:
             if not scopes and now - self._changed_at > SETTLE_SECONDS:
                 raise
             log.warning("%s", error)
-        self._next_query = now + (BUSY_SECONDS if now - self._changed_at <= SETTLE_SECONDS else IDLE_SECONDS)
+        # A container has its scope before Docker calls it running, so no cgroup announces that moment.
+        busy_seconds = 0.0 if self._expects_stray else BUSY_SECONDS
+        self._next_query = now + (busy_seconds if now - self._changed_at <= SETTLE_SECONDS else IDLE_SECONDS)
 
     def _read_signatures(self) -> list[object]:
         project = self.project
@@ -101,6 +104,10 @@ class Supervisor:
             log.warning("%s", error)
 
     def _check(self, containers: Sequence[Container], now: float) -> None:
+        running = [container for container in containers if container.is_running]
+        strays = [container for container in running if not container.is_confined]
+        unreachable = [container for container in strays if not lifecycle.expose_to_fence(container)]
+        self._expects_stray = any(item.status == "created" and not item.is_confined for item in containers)
         remove_restart_policies(containers)
         if (states := [(container.id, container.status) for container in containers]) != self._states:
             self._changed_at = now
@@ -109,15 +116,14 @@ class Supervisor:
         self._histories = {item.id: self._histories.get(item.id, _History()) for item in containers} or self._histories
         for container in containers:
             self._restart_if_crashed(container, now)
-        running = [container for container in containers if container.is_running]
         self._record(containers, created, now)
-        if now - self._changed_at > SETTLE_SECONDS:
-            if not running:
-                raise Refused(msg("compose.all_stopped", "no container of {name} is running", name=self.project.name))
-            if strays := [container for container in running if not container.is_confined]:
-                log.warning("recreating %s, because a fence would not stop it", strays[0].service)
-                lifecycle.stop(strays)
-                lifecycle.start(self.project, self._config)
+        has_settled = now - self._changed_at > SETTLE_SECONDS
+        if has_settled and not running:
+            raise Refused(msg("compose.all_stopped", "no container of {name} is running", name=self.project.name))
+        if strays and (has_settled or unreachable):
+            log.warning("recreating %s in the project's slice", strays[0].service)
+            lifecycle.stop(strays)
+            lifecycle.start(self.project, self._config)
         self._report(containers, now)
 
     def _policy_of(self, container: Container) -> str:

@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 import yaml
 
-from hasys.model.compose import slice_of
+from hasys.linux import cgroup, cgroup_migration
+from hasys.model import cgroup_path_validation
+from hasys.model.compose import fenced_cgroups_of, slice_of
 from hasys.model.errors import Refused
 from hasys.node.compose import layers, lifecycle, supervisor
 from hasys.node.compose import project as projects
@@ -59,6 +61,7 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeDocker:
     monkeypatch.setattr(Project, "read_config", lambda _: CONFIG)
     monkeypatch.setattr(lifecycle, "start", lambda *_: fake.changes.append("up"))
     monkeypatch.setattr(supervisor, "report_file_of", lambda _: tmp_path / "report")
+    monkeypatch.setattr(cgroup, "mount_point", lambda: tmp_path / "cgroup")
     return fake
 
 
@@ -146,3 +149,33 @@ def test_container_outside_the_slice_is_recreated(project: Project, daemon: Fake
     watcher.step(2)
     watcher.step(20)
     assert daemon.changes[-2:] == ["stop", "up"]
+
+
+def test_fence_reaches_a_container_before_it_is_recreated(
+    project: Project, daemon: FakeDocker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def move(pids: list[int], destination: Path) -> None:
+        destination.mkdir()
+        (destination.parent / "cgroup.procs").rename(destination / "cgroup.procs")
+
+    monkeypatch.setattr(cgroup_migration, "move", move)
+    for container, pids in (("1", "10\n11\n"), ("foreign", "20\n")):
+        (scope := tmp_path / f"cgroup/system.slice/docker-{container}.scope").mkdir(parents=True)
+        (scope / "cgroup.procs").write_text(pids)
+    daemon.container["HostConfig"]["CgroupParent"] = ""
+    daemon.container["State"]["Status"] = "created"
+    watcher = supervisor.Supervisor(project, CONFIG, 0)
+    watcher.step(0)
+    daemon.container["State"] |= {"Status": "running", "Running": True}
+    watcher.step(0.5)
+    fenced = fenced_cgroups_of("wiki")
+    assert [pid for path in fenced for pid in cgroup.processes(tmp_path / "cgroup" / path)] == [10, 11]
+    assert not any(map(cgroup_path_validation.path_error, fenced))
+    assert not daemon.changes
+
+
+def test_container_that_no_fence_can_reach_is_recreated_at_once(project: Project, daemon: FakeDocker) -> None:
+    daemon.container["State"] |= {"Status": "running", "Running": True}
+    daemon.container["HostConfig"]["CgroupParent"] = "custom.slice"
+    supervisor.Supervisor(project, CONFIG, 0).step(0)
+    assert daemon.changes == ["stop", "up"]

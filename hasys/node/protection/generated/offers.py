@@ -16,7 +16,7 @@ from functools import cache
 
 from hasys.linux import local_sockets, procfs
 from hasys.model.coded_messages import concat, msg
-from hasys.model.compose import slice_of, unit_of
+from hasys.model.compose import fenced_cgroups_of, unit_of
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
@@ -62,7 +62,7 @@ class Offer:
 
     @property
     def runs_in(self) -> tuple[str, ...]:
-        return () if self.program else (slice_of(self.name),)
+        return () if self.program else fenced_cgroups_of(self.name)
 
     @property
     def status(self) -> UnitStatus:
