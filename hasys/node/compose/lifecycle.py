@@ -6,6 +6,7 @@ import logging
 import os
 import shutil
 import stat
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -174,7 +175,7 @@ def _start_unprotected(project: Project) -> list[str]:
 
 
 def _fill_anonymous_volumes(project: Project) -> list[str]:
-    """Copy the data into the anonymous volumes that Compose has just created, and return a message for each.
+    """Copy the data into the anonymous volumes of the containers that have not run yet, and return messages.
 
     A new container inherits no volume if the old one was removed. Compose 1 also overlooks the volumes of some images.
     """
@@ -184,8 +185,8 @@ def _fill_anonymous_volumes(project: Project) -> list[str]:
             old = project.anonymous_volumes.get(container.service, {}).get(path)
             if old and name not in project.volumes:
                 target = docker.inspect("volume", [name])[0]["Mountpoint"]
-                shutil.rmtree(target)  # It has only the files of the image.
-                argv = ("cp", "--archive", "--reflink=auto", "--", project.volumes[old], target)
+                notes += _set_contents_aside(Path(target))
+                argv = ("cp", "--archive", "--reflink=auto", "-T", "--", project.volumes[old], target)
                 commands.run(argv, timeout=commands.UNTIL_STALLED)
                 shutil.rmtree(f"{target}/.hasys", ignore_errors=True)
                 commands.run(("sync", "--file-system", target), timeout=commands.UNTIL_STALLED)
@@ -201,3 +202,11 @@ def _fill_anonymous_volumes(project: Project) -> list[str]:
                 )
     projects.save(projects.with_containers(project, containers, ()))
     return notes
+
+
+def _set_contents_aside(volume: Path) -> list[str]:
+    """Move a volume's files out of the way. They are usually those of the image, but may be an earlier container's."""
+    if not volume.exists() or not any(volume.iterdir()):
+        return []
+    kept = volume.rename(tempfile.mkdtemp(prefix="replaced-", dir=volume.parent))
+    return [msg("compose.volume_contents_kept", "the previous files of the new volume are kept in {path}", path=kept)]

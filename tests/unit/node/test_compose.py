@@ -179,3 +179,25 @@ def test_container_that_no_fence_can_reach_is_recreated_at_once(project: Project
     daemon.container["HostConfig"]["CgroupParent"] = "custom.slice"
     supervisor.Supervisor(project, CONFIG, 0).step(0)
     assert daemon.changes == ["stop", "up"]
+
+
+@pytest.mark.parametrize("content", ["", "newer"], ids=["empty", "inherited"])
+def test_filling_a_volume_keeps_its_contents(
+    project: Project, daemon: FakeDocker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: str
+) -> None:
+    """A container that has never run can have inherited a volume from one that has."""
+    old, new = tmp_path / "old/_data", tmp_path / "new/_data"
+    for directory, text in ((old, "replicated"), (new, content)):
+        directory.mkdir(parents=True)
+        if text:
+            (directory / "table").write_text(text)
+    daemon.container["State"]["Status"] = "created"
+    daemon.container["Mounts"] = [{"Type": "volume", "Name": "b" * 64, "Destination": "/db"}]
+    volume = {"Name": "b" * 64, "Mountpoint": str(new), "Driver": "local", "Options": None}
+    monkeypatch.setattr(docker, "inspect", lambda kind, _: [volume if kind == "volume" else daemon.container])
+    project = replace(project, anonymous_volumes={"web": {"/db": VOLUME}}, volumes={VOLUME: str(old)})
+    notes = lifecycle._fill_anonymous_volumes(project)
+    assert (new / "table").read_text() == "replicated"
+    kept = [path for path in new.parent.iterdir() if path != new]
+    assert [(path / "table").read_text() for path in kept] == [content] * bool(content)
+    assert all(str(path) in "".join(notes) for path in kept)
