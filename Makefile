@@ -296,8 +296,9 @@ manual: test-setup  ## suite: run the commands of the tutorial and the guides on
 	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
-applications: test-setup  ## suite: protect real applications on two Debian servers (root, long); ARGS="-k wordpress"
+applications: test-setup  ## suite: protect real applications on two Debian servers (root, micromamba, long); ARGS="-k wordpress"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
+	@sh tools/compose.sh
 	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -n 2 --dist load --maxschedchunk 1 tests/e2e/applications $(ARGS)
 

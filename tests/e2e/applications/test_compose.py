@@ -1,11 +1,7 @@
-"""A Compose project behind the host's nginx, under Debian's Docker. The image is built from the machine's busybox.
-
-``HASYS_COMPOSE_PLUGIN`` names the program of Compose 2, which Debian 12 does not have.
-"""
+"""A Compose project behind the host's nginx, under Debian's Docker. The image is made of busybox."""
 
 from __future__ import annotations
 
-import os
 import shutil
 
 import pytest
@@ -17,6 +13,8 @@ from tests.e2e.manual.images import Images
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 DOCKER = Software(["docker.io docker-compose busybox-static nginx-light"])
+PLUGIN = "/opt/hasys-tests/compose/2/bin/docker-compose"
+"""tools/compose.sh installs it."""
 PROJECT = r"""set -e
 mkdir -p image/bin image/db /opt/my-wiki/www/cgi-bin /data/uploads /data/bound
 cp /bin/busybox image/bin; for name in $(busybox --list | grep -vx busybox); do ln -s busybox image/bin/$name; done
@@ -56,6 +54,8 @@ systemctl reload nginx
 """
 WEB = "$(docker ps -aq -f label=com.docker.compose.service=web)"
 POLICY = f"docker inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' {WEB}"
+STRAYS = "/sys/fs/cgroup/system.slice/docker-*.scope/compose_my.wiki"
+KEEP_EDITING = "systemd-run -r -u editor sh -c 'for n in $(seq 60); do touch -c /opt/my-wiki/.env; sleep 2; done'"
 NO_CONTAINER = 'test -z "$(docker ps -q)"'
 
 
@@ -72,15 +72,19 @@ def start_project(office: Office, compose: str) -> None:
     office.get("http://192.0.2.11/cgi-bin/count?add")
 
 
+def check_start_without_the_override(office: Office, compose: str) -> None:
+    office.sh("n1", f"cd /opt/my-wiki && {compose} -f docker-compose.yml up -d")
+    office.wait_success("n1", f"docker exec {WEB} grep compose_my.wiki /proc/1/cgroup")
+    office.wait_success("n1", f"docker inspect -f '{{{{.HostConfig.CgroupParent}}}}' {WEB} | grep compose_my.wiki")
+    add_record(office, 5)
+
+
 @pytest.mark.parametrize("compose", ["docker-compose", "docker compose"], ids=["debian", "plugin"])
 def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, compose: str) -> None:
-    plugin = os.environ.get("HASYS_COMPOSE_PLUGIN", "")
-    if compose == "docker compose" and not plugin:
-        pytest.skip("HASYS_COMPOSE_PLUGIN is not set")
     with open_office(images, DOCKER) as office:
         if compose == "docker compose":
             office["n1"].run("mkdir -p /usr/local/lib/docker/cli-plugins")
-            shutil.copy(plugin, office["n1"].machine.root / "usr/local/lib/docker/cli-plugins/docker-compose")
+            shutil.copy(PLUGIN, office["n1"].machine.root / "usr/local/lib/docker/cli-plugins/docker-compose")
         start_project(office, compose)
         assert "compose-my-wiki" in office.sh("n1", "hasys protect --list").output
         office["n1"].run(f"docker exec {WEB} sh -c 'echo note >/notes'")
@@ -106,17 +110,22 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         office.sh("n2", "hasys diff wiki --fix --yes")
         office.wait_redundant("wiki")
 
+        # Without the override, the worker runs outside the slice. The loop keeps hasys from recreating it yet.
+        office.sh("n2", f"cd /opt/my-wiki && {compose} -f docker-compose.yml up -d worker && {KEEP_EDITING}")
+        office.wait_success("n2", f"grep -q . {STRAYS}/cgroup.procs")
         office.sh("n2", "ip link set eth0 down")
         add_record(office, 4)
         # The guard freezes the group, and kills it once it learns that the group has moved.
+        office.sh("n2", f"grep -x 'frozen 1' {STRAYS}/cgroup.events && systemctl stop --no-block editor")
         office.sh("n2", "grep -x 1 /sys/fs/cgroup/compose_my.wiki.slice/cgroup.freeze && { ifdown eth0; ifup eth0; }")
         office.wait_redundant("wiki")
         office.wait_success("n2", NO_CONTAINER)
+        check_start_without_the_override(office, compose)
         office.sh("n1", f"docker exec {WEB} sh -c 'echo note >/later'")
         office.wait_success("n1", "hasys diff wiki | grep web:/later")
 
         office.sh("n1", "hasys unprotect wiki --yes")
-        add_record(office, 5, "192.0.2.11")
+        add_record(office, 6, "192.0.2.11")
         office.sh("n1", f'{POLICY} | grep always && test "$(cat /opt/my-wiki/.env)" = GREETING=hello')
         for name in ("n1", "n2"):
             office.sh(name, "! ls /opt/my-wiki /etc/systemd/system | grep -e ^compose -e hasys-compose")
