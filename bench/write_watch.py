@@ -3,8 +3,8 @@
     python -m bench.write_watch [--seconds 60]
 
 Each load runs on a file system of the benchmark's own, first without the watch as a control, and then with it. During
-the second run the application also writes one invoice, which the watch should find. The benchmark fails if the watch
-uses 1 % of a core or more. Requires root.
+the second run the application also moves one invoice into place, which the watch or else the searches must find. The
+benchmark also fails if they use 1 % of a core or more. Requires root.
 """
 
 from __future__ import annotations
@@ -17,19 +17,21 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from hasys.comparison import owner_search
 from hasys.comparison.data_paths import DataScope
+from hasys.comparison.group_records import GroupRecord
 from hasys.comparison.write_watch import WriteWatch
-from hasys.comparison.written_data import SEARCH_CPU_SHARE, SEARCH_SECONDS
+from hasys.comparison.written_data import SEARCH_CPU_SHARE, SEARCH_SECONDS, SETTLE_SECONDS, WrittenDataTracker
 from hasys.resources.application.cgroup import Cgroup
 from tests.support.watched_disk import application_cgroup, mounted_disk
 
 MAX_CPU_PERCENT = 1.0
+MAX_SEARCHES, UID = 10, 4321
 LOADS = (
     ("idle", 0, 0, False),
     ("the application writes 1 file", 1, 1, True),
     ("another program writes 1,000 files in 10 directories", 10, 100, False),
     ("another program writes 20,000 files in 5,000 directories", 5000, 4, False),
+    ("another program replaces 20,000 files in 5,000 directories", 5000, 4, False),
 )
 """The name, the number of directories and of files in each, and whether the writer belongs to the group."""
 _WRITER = """
@@ -44,7 +46,9 @@ print(flush=True)
 input()
 count, started, end = 0, time.process_time(), time.monotonic() + seconds
 for path in itertools.cycle(paths):
-    descriptor = os.open(path, os.O_WRONLY)
+    if "replaces" in sys.argv[4]:
+        os.unlink(path)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT)
     os.write(descriptor, b"x")
     os.close(descriptor)
     count += 1
@@ -55,11 +59,26 @@ print(count and 1e6 * (time.process_time() - started) / count)
 """
 
 
+def search(root: Path, since: float) -> str:
+    """Search by owner until the invoice is found, and describe the effort. Exit if it is never found."""
+    scope, tracker = DataScope((), root=str(root)), WrittenDataTracker(GroupRecord(running_since=since))
+    tracker.exclusive_uids, started = {UID}, time.process_time()
+    for count in range(1, MAX_SEARCHES + 1):
+        tracker.search(scope, time.time())
+        if tracker.settle(scope, time.time() + SETTLE_SECONDS):
+            cost = (time.process_time() - started) / count
+            return (
+                f"search {count}; each takes {cost:.2f} s, every {max(SEARCH_SECONDS, cost / SEARCH_CPU_SHARE):.0f} s"
+            )
+    raise SystemExit("the invoice was not found")
+
+
 def measure(root: Path, cgroup: Cgroup, load: tuple[str, int, int, bool], seconds: float, *, is_watched: bool) -> float:
     """Print the result of one run, and return the share of a core that this process used, in percent."""
     name, directories, files, is_member = load
-    command = [sys.executable, "-c", _WRITER, str(directories), str(files), str(seconds)]
-    script = f"echo $$ >{cgroup.procs_file}; sleep {seconds / 2}; (echo x >invoices/1); read line"
+    command = [sys.executable, "-c", _WRITER, str(directories), str(files), str(seconds), name]
+    upload, since = f"echo x >tmp/1; chown {UID} tmp/1; mv tmp/1 invoices", time.time()
+    script = f"echo $$ >{cgroup.procs_file}; sleep {seconds / 2}; ({upload}); read line"
     with (
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=root, text=True) as writer,
         closing(WriteWatch(str(root))) as watch,
@@ -73,9 +92,8 @@ def measure(root: Path, cgroup: Cgroup, load: tuple[str, int, int, bool], second
             watch.watch({"shop": [cgroup.path.name]} if is_watched else {})
             microseconds = float(writer.communicate("\n")[0])
             percent = 100 * (time.process_time() - started) / seconds
-            written, has_lost = watch.take()
-    outcome = "found" if "/invoices/1" in written.get("shop", ()) else "overflow reported" if has_lost else "missed"
-    label = f"watched, invoice {outcome}" if is_watched else "control"
+            is_seen = "/invoices/1" in watch.take()[0].get("shop", ())
+    label = f"watched, invoice found by {'the watch' if is_seen else search(root, since)}" if is_watched else "control"
     print(f"{name} ({label}): {percent:.2f} % of one core, {microseconds:.2f} µs of the writer for each write")
     return percent
 
@@ -91,16 +109,11 @@ def main() -> int:
         application_cgroup() as cgroup,
     ):
         (root / "invoices").mkdir()
+        (root / "tmp").mkdir()
         for load in LOADS:
             measure(root, cgroup, load, seconds / 4, is_watched=False)
             worst = max(worst, measure(root, cgroup, load, seconds, is_watched=True))
-        started = time.process_time()
-        entries = sum(1 for _ in owner_search.walk(DataScope((), root=str(root)), "/"))
-        cost = time.process_time() - started
-        interval = max(SEARCH_SECONDS, cost / SEARCH_CPU_SHARE)
-        search = 100 * cost / interval
-        print(f"search of {entries} entries in {cost:.2f} s, every {interval:.0f} s: {search:.2f} % of one core")
-    return 0 if worst + search < MAX_CPU_PERCENT else 1
+    return 0 if worst + 100 * SEARCH_CPU_SHARE < MAX_CPU_PERCENT else 1
 
 
 if __name__ == "__main__":

@@ -123,6 +123,8 @@ class Coverage:
             users = owner_search.select_exclusive_users(uids, self.cgroups)
             self._uids, data.exclusive_uids = uids, {user.pw_uid for user in users if not owner_search.has_shell(user)}
         if data.is_search_due(now):
+            data.shared_uids = uids.difference(data.exclusive_uids)
+            data.memory_cgroups = processes.list_memory_cgroups(self.cgroups)
             data.search(scope, now)
         data.note_open_files(scope, files, now)
         self._accounts.find_owners(requirements.managed_paths, running, now, has_logins=discovery.has_logins)

@@ -7,12 +7,11 @@ import re
 import stat
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from functools import lru_cache
 from itertools import islice
 
 from hasys.comparison.machine import is_below, read_virtual_file
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
-from hasys.model.protected_paths import check_replicable_file, check_replicable_path
+from hasys.model.protected_paths import check_replicable_file, check_replicable_path, is_in_protected_tree
 
 _DISK_TYPES = frozenset(("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "jfs", "reiserfs"))
 _TRANSIENT_DIRECTORY = re.compile(
@@ -87,7 +86,7 @@ class DataScope:
             prefix.startswith(self._excluded)
             or (_TRANSIENT_DIRECTORY.search(prefix) and not may_hold_sessions)
             or _MACHINE_STATE.match(prefix)
-            or _is_protected("/".join(prefix.split("/")[:4]).rstrip("/"))
+            or is_in_protected_tree(path)
         )
 
     def contains_file(self, path: str) -> bool:
@@ -110,17 +109,27 @@ class DataScope:
                 return info
         return None
 
+    def stat_directory(self, path: str) -> os.stat_result | None:
+        """Return the metadata of a directory, or None if it is missing, a link or outside the scope."""
+        with suppress(OSError):
+            if self.contains_directory(path) and stat.S_ISDIR((info := os.lstat(self.root + path)).st_mode):
+                return info
+        return None
+
     def is_gone(self, path: str) -> bool:
         """Return whether a path in the scope no longer exists."""
         return not f"{path}/".startswith(self._excluded) and not os.path.lexists(self.root + path)
 
-    def list_entries(self, directory: str, limit: int) -> Iterator[tuple[str, os.stat_result]]:
+    def list_entries(
+        self, directory: str, limit: int, *, with_files: bool = True
+    ) -> Iterator[tuple[str, os.stat_result]]:
         """Yield the data files and the subdirectories in the scope, from the first ``limit`` entries of a directory."""
         entries = []
         with suppress(OSError):
             if self.contains_directory(directory):
                 with os.scandir(self.root + directory) as iterator:
-                    entries = list(islice(iterator, limit))
+                    first = islice(iterator, limit)
+                    entries = [entry for entry in first if with_files or entry.is_dir(follow_symlinks=False)]
         for entry in entries:
             path = f"{directory.rstrip('/')}/{entry.name}"
             if f"{path}/".startswith(self._excluded):
@@ -176,9 +185,3 @@ def _may_write(file: os.stat_result, directory: os.stat_result) -> bool:
     """Return whether the owner of a file may create files in a directory."""
     group_permission = stat.S_IWGRP if directory.st_gid == file.st_gid else 0
     return directory.st_uid == file.st_uid or bool(directory.st_mode & (stat.S_IWOTH | group_permission))
-
-
-@lru_cache(maxsize=256)
-def _is_protected(directory: str) -> bool:
-    """Return whether nothing in a directory may be replicated."""
-    return bool(check_replicable_path(f"{directory}/*"))

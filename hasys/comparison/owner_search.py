@@ -17,6 +17,10 @@ from hasys.comparison.machine import read_virtual_file
 
 MAX_ENTRIES, MAX_DIRECTORY_ENTRIES = 10_000, 500
 """The number of entries that one search examines in all, and in each directory."""
+MAX_SWEPT_DIRECTORY_ENTRIES = 20_000
+_LISTED_BYTES_PER_ENTRY = 4096
+"""Listing this much of a directory counts like examining one entry."""
+_CLOCK_TICK_SECONDS = 1.0
 _SOFTWARE = re.compile(r"/etc|/root|/usr/(?!local$)[^/]+|.*/(node_modules|(site|dist)-packages|vendor)")
 _GENERIC_USERS = ("root", "nobody", "daemon")
 _SESSION_OR_JOB = re.compile(r"/(user\.slice|(crond?|anacron|atd|sshd?)\.service)(/|$)", re.MULTILINE)
@@ -41,11 +45,38 @@ def walk(scope: DataScope, root: str) -> Iterator[tuple[str, os.stat_result]]:
             yield path, info
 
 
+class Sweep:
+    """Visits every directory in the course of many searches, to find the new files that ``walk`` does not reach."""
+
+    def __init__(self) -> None:
+        self._pending: list[str] = []
+        self._started_at = self._previous_start = 0.0
+
+    def advance(self, scope: DataScope, since: float, now: float) -> Iterator[tuple[str, os.stat_result]]:
+        """Yield the files of the next directories that have changed after ``since`` and since the previous round."""
+        if not self._pending:
+            self._pending, self._previous_start, self._started_at = ["/"], min(self._started_at, now), now
+        remaining = MAX_ENTRIES
+        while self._pending and remaining > 0:
+            directory, remaining = self._pending.pop(), remaining - 1
+            if not (own := scope.stat_directory(directory)):
+                continue
+            has_changed = own.st_ctime >= max(since, self._previous_start - _CLOCK_TICK_SECONDS)
+            if not has_changed:
+                remaining -= own.st_size // _LISTED_BYTES_PER_ENTRY
+            for path, info in scope.list_entries(directory, MAX_SWEPT_DIRECTORY_ENTRIES, with_files=has_changed):
+                if not stat.S_ISDIR(info.st_mode):
+                    remaining -= 1
+                    yield path, info
+                elif not _SOFTWARE.fullmatch(path):
+                    self._pending.append(path)
+
+
 def find_example(scope: DataScope, path: str) -> tuple[str, os.stat_result] | None:
     """Return the data file at a path that the watch has reported, or one of those in a reported directory."""
     if not path.endswith("/"):
         return (path, info) if (info := scope.stat_data(path)) else None
-    if not scope.contains_directory(directory := path.rstrip("/")) or os.path.islink(scope.root + directory):
+    if not scope.stat_directory(directory := path.rstrip("/")):
         return None
     entries = islice(walk(scope, directory), MAX_DIRECTORY_ENTRIES)
     return next((entry for entry in entries if stat.S_ISREG(entry[1].st_mode)), None)

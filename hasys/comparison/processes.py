@@ -56,6 +56,20 @@ def _list_members(mounts: Iterable[Mount], cgroups: Iterable[str], root: str) ->
     )
 
 
+def list_memory_cgroups(cgroups: Iterable[str]) -> set[int]:
+    """Return the inode numbers of those of the cgroups, and of their descendants, that account for memory."""
+    points = [
+        mount.point
+        for mount in parse_mountinfo(read_virtual_file(MOUNTINFO_PATH))
+        if mount.type == "cgroup2" or (mount.type == "cgroup" and "memory" in mount.options)
+    ]
+    inodes = set[int]()
+    for top in (top for path in cgroups for point in points for top in cgroup.expand_wildcards(f"{point}/{path}")):
+        with contextlib.suppress(OSError):
+            inodes |= {os.stat(directory).st_ino for directory, _, files in os.walk(top) if "memory.stat" in files}
+    return inodes
+
+
 def list_unit_cgroups(unit: str) -> tuple[str, ...]:
     """Return the patterns for the cgroup of a systemd unit."""
     return f"*.slice/{unit}", f"*.slice/*.slice/{unit}"

@@ -8,11 +8,13 @@ import stat
 import time
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
+from itertools import chain
 
 from hasys.comparison import owner_search
 from hasys.comparison.data_paths import DataScope, is_backup
 from hasys.comparison.group_records import GroupRecord, WrittenData
 from hasys.comparison.machine import is_below
+from hasys.linux import page_cache
 
 SETTLE_SECONDS = 20.0
 """A file that disappears within this time was temporary."""
@@ -20,6 +22,9 @@ SEARCH_SECONDS, EARLY_SEARCH_SECONDS = 300.0, 120.0
 """The interval between searches by owner, and the interval after the watch has lost events."""
 SEARCH_CPU_SHARE = 0.0005
 """The share of a core for the searches of one group. A slow search is repeated less often."""
+CACHE_EVIDENCE_SECONDS = 3600.0
+"""The age up to which the page cache tells who wrote a file. A read through a read-only mount leaves no trace."""
+MAX_PROBES_PER_DIRECTORY = 5
 MAX_PATHS, MAX_PENDING = 30, 2000
 _TIMESTAMP_TOLERANCE_SECONDS = 2.0
 
@@ -30,12 +35,16 @@ class WrittenDataTracker:
     def __init__(self, record: GroupRecord) -> None:
         self.exclusive_uids: Collection[int] = ()
         """The users whose files only the group writes."""
+        self.shared_uids: Collection[int] = ()
+        """The group's other users, such as root. A file of theirs counts if one of ``memory_cgroups`` created it."""
+        self.memory_cgroups: Collection[int] = ()
         self.ignored_uids: Collection[int] = ()
         """The users whose files are replicated by other means."""
         self.has_lost_events = False
         self._record = record
         self._pending: dict[str, float] = {}
         self._searched_at, self._search_cost = -math.inf, 0.0
+        self._sweep = owner_search.Sweep()
 
     def note_writes(self, scope: DataScope, files: Mapping[str, float]) -> None:
         """Note when the group wrote these files."""
@@ -63,12 +72,30 @@ class WrittenDataTracker:
         return abs(now - self._searched_at) >= max(interval, self._search_cost / SEARCH_CPU_SHARE)
 
     def search(self, scope: DataScope, now: float) -> None:
-        """Note the files of the group's own users that have changed since the group started."""
+        """Note the files of the group's users that have changed since the group started."""
         self._searched_at, self.has_lost_events = now, False
-        if now != self._record.running_since:  # Otherwise the group has just started, and no file is new.
-            started = time.thread_time()
-            self._note_owned(scope, owner_search.search(scope, self.exclusive_uids), now)
-            self._search_cost = time.thread_time() - started
+        since, shared = self._record.running_since, self.shared_uids if self.memory_cgroups else ()
+        uids = {*self.exclusive_uids, *shared}
+        if not uids or now == since:  # If the group has just started, no file is new.
+            return
+        started = time.thread_time()
+        entries = chain(owner_search.walk(scope, "/"), self._sweep.advance(scope, since, now))
+        files = {path: info for path, info in entries if info.st_uid in uids and info.st_ctime >= since}
+        self._note_owned(scope, (item for item in files.items() if item[1].st_uid not in shared), now)
+        if shared:
+            self._note_created(scope, (item for item in files.items() if item[1].st_uid in shared), now)
+        self._search_cost = time.thread_time() - started
+
+    def _note_created(self, scope: DataScope, files: Iterator[tuple[str, os.stat_result]], now: float) -> None:
+        """Note the files that the page cache attributes to the group."""
+        since = max(self._record.running_since, now - CACHE_EVIDENCE_SECONDS)
+        leased, probes = page_cache.list_leased_inodes(), Counter[str]()
+        for file, info in files:
+            if stat.S_ISREG(info.st_mode) and since <= info.st_atime <= info.st_mtime and info.st_ino not in leased:
+                probes[directory := os.path.dirname(file)] += 1
+                is_probed = probes[directory] <= MAX_PROBES_PER_DIRECTORY
+                if is_probed and page_cache.find_creator(scope.root + file, since) in self.memory_cgroups:
+                    self.note_writes(scope, {file: now})
 
     def _note_owned(self, scope: DataScope, files: Iterator[tuple[str, os.stat_result]], now: float) -> None:
         """Note files unless they look like the result of ``cp -a`` or ``chown``, which keep old modification times."""

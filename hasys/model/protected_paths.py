@@ -69,6 +69,8 @@ _SHARED_DIRECTORIES = frozenset({
 _APPLICATION_TREES = ("/usr/lib/cgi-bin",)
 """These directories lie in a protected tree, but belong to an application."""
 
+_PROTECTED_PREFIXES = tuple(f"{tree}/" for category in _PROTECTED_TREES for tree in category.paths.split())
+
 _MACHINE_FILES = """/boot /etc/hasys /usr/lib/hasys /var/lib/hasys /var/lib/hasys-witness /root/.config/hasys
     /etc/hostname /etc/machine-id /etc/fstab /etc/crypttab /etc/passwd /etc/shadow /etc/group /etc/gshadow
     /etc/ssh/ssh_host_* /etc/network /etc/netplan /etc/NetworkManager /etc/sysconfig/network-scripts
@@ -86,6 +88,11 @@ def check_replicable_file(path: str) -> str:
 def is_within(path: str, directory: str) -> bool:
     """Return whether a normalized absolute path is the directory or lies below it."""
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
+
+
+def is_in_protected_tree(path: str) -> bool:
+    """Return whether nothing at or below a path may be replicated. This is fast enough for every file of a search."""
+    return f"{path}/".startswith(_PROTECTED_PREFIXES) and not any(is_within(path, tree) for tree in _APPLICATION_TREES)
 
 
 def check_replicable_path(path: str) -> str:

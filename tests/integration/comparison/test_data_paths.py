@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from hasys.comparison import owner_search
 from hasys.comparison.data_paths import DataScope, list_foreign_spools
 from hasys.comparison.group_records import GroupRecord
 from hasys.comparison.written_data import SETTLE_SECONDS, WrittenDataTracker
@@ -128,6 +129,17 @@ def test_search_finds_a_moved_upload_but_not_a_copy_by_root(tree: Tree) -> None:
     tree.create("/data/foreign/1")
     tree.tracker.search(tree.scope, tree.now)
     assert tree.settle() == ["/data/uploads"]
+
+
+@needs_root
+def test_successive_searches_reach_every_directory(tree: Tree, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(owner_search, "MAX_ENTRIES", 10)
+    for number in range(20):
+        tree.create(f"/data/foreign/{number}/file")
+    tree.create("/data/a/b/c//invoices/1")
+    for _ in range(5):
+        tree.tracker.search(tree.scope, tree.now)
+    assert tree.settle() == ["/data/a/b/c/invoices"]
 
 
 @needs_root
