@@ -30,7 +30,7 @@ from hasys.model.service_protection import (
     UnitProfile,
 )
 from hasys.model.unit_status import UnitStatus
-from hasys.node.protection import obstacles, processes
+from hasys.node.protection import obstacles, processes, skipped_units
 from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import HOMES, join_neighbors, select_for_application
 from hasys.node.protection.boot_units import find_boot_units
@@ -151,6 +151,7 @@ def inspect_units(
     *,
     joins_group: bool = False,
     siblings: Collection[str] = (),
+    left_out: Collection[str] = (),
     adds_found_data: bool = True,
 ) -> ServiceProfile:
     """Describe running units of this machine, which is the cluster's ``node``. They are given in start order.
@@ -158,7 +159,7 @@ def inspect_units(
     ``added`` and ``skipped`` are the user's corrections to the paths, and ``replicated`` has the directories of other
     groups. With ``joins_group``, even one unit is part of an application, and need not be open to the network.
     ``siblings`` are the units that the group already has. Without ``adds_found_data``, directories that no
-    configuration names are only reported.
+    configuration names are only reported. ``left_out`` are the units that the user has skipped.
     """
     packages, statuses = open_package_database(), [item.status for item in found]
     services = [
@@ -173,9 +174,14 @@ def inspect_units(
     facts = processes.merge_facts(service.facts for service in services)
     users = _find_users(facts.uids)
     own_packages = {name for service in services for name in service.packages}
-    selection = _select_paths(services, added, skipped, replicated, is_application=is_application)
+    outsiders = skipped_units.examine(left_out, packages)
+    skipped = (*skipped, *skipped_units.find_private_directories(outsiders, services, added))
+    selected = {path for item in services for path in item.selection.directories}
+    foreign = {*replicated, *({path for item in outsiders for path in item.selection.directories} - selected)}
+    selection = _select_paths(services, added, skipped, foreign, is_application=is_application)
     undecided = add_found_data(selection, services, replicated, skipped, siblings, only_reports=not adds_found_data)
     warnings = [*_drop_unsuitable_directories(selection, replicated), *_describe_side_effects(statuses, selection)]
+    warnings += skipped_units.describe_directories(outsiders, services, added, selection)
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]
     local_files = selection.files - {file.path for file in files}
@@ -286,7 +292,7 @@ def _select_paths(
     services: Sequence[RunningService],
     added: Collection[str],
     skipped: Collection[str],
-    replicated: Collection[str],
+    foreign: Collection[str],
     *,
     is_application: bool,
 ) -> PathSelection:
@@ -294,7 +300,7 @@ def _select_paths(
         select_for_application(item, added) if is_application else item.selection for item in services
     )
     if is_application:
-        join_neighbors(selection, replicated)
+        join_neighbors(selection, foreign)
     selection.simplify(skipped)
     return selection
 

@@ -45,8 +45,9 @@ def inspect(
     application = discover(named, left_out, claims.units)
     local = [p for p in (*skipped, *spec.local_paths) if p.startswith("/") and p not in paths]
     siblings = [unit for unit, owner in claims.units.items() if group_ref(owner) in layout]
+    outsiders = [name for name in left_out if "/" not in name]
     profile = inspection.inspect_units(
-        application.units, node, paths, local, foreign, joins_group=True, siblings=siblings
+        application.units, node, paths, local, foreign, joins_group=True, siblings=siblings, left_out=outsiders
     )
     linked = {unit: owner for unit, owner in application.protected.items() if group_ref(owner) not in layout}
     outside = [_describe_owned(unit, owner, group) for unit, owner in linked.items()]

@@ -28,6 +28,11 @@ echo wiki | tee /data/wiki/index.html /data/foreign/file
 echo 'server { listen 82; root /data/wiki; }' >/etc/nginx/sites-enabled/wiki
 useradd -g www-data kim; install -d -o kim /var/www/shop/kim"""
 
+_LOCAL_CACHE = """set -e
+useradd -r pages; echo 'env[PAGES] = /var/lib/pages' >>/etc/php/8.2/fpm/pool.d/www.conf
+printf '[Service]\\nUser=pages\\nStateDirectory=pages\\nExecStart=sleep infinity\\n' >/etc/systemd/system/pages.service
+systemctl start pages"""
+
 _DATABASE_CLIENT = """set -e
 mkdir -p /data/{site,reports,scratch}; echo page >/data/site/index.html; cd /etc/systemd/system
 echo 'database = localhost:5432' >/etc/shop.conf
@@ -63,8 +68,12 @@ def test_later_data_is_reported_until_it_is_added_or_ignored(images: Images) -> 
     with open_office(images, SHOP, second=SHOP_PACKAGES) as office:
         for name in ("n1", "n2"):
             office[name].run(_SANDBOX)
-        protected = office.sh("n1", f"hasys protect nginx php8.2-fpm --group shop --address {VIP} --proof none --yes")
+        office["n1"].run(_LOCAL_CACHE)
+        options = f"--address {VIP} --skip pages --proof none --yes"
+        protected = office.sh("n1", f"hasys protect nginx php8.2-fpm --group shop {options}")
         assert "/data/invoices" in protected.output
+        assert "/var/lib/pages is left out" in protected.output
+        office["n1"].run("! mountpoint /var/lib/pages")
         wait_for_breaking(office, "n1")
         office["n2"].run("mkdir /data/wiki; install -d -o www-data /data/tmp")
         office["n1"].run(_NEW_FEATURES)

@@ -236,7 +236,13 @@ def _inspect(
     # A second data directory would cost a web server its module.
     keeps_module = is_alone and allows_module and all(map(is_web_server, found.names))
     profile = inspection.inspect_units(
-        found.units, local_node, added, _only_paths(skipped), claims.paths, adds_found_data=not keeps_module
+        found.units,
+        local_node,
+        added,
+        _only_paths(skipped),
+        claims.paths,
+        left_out=selection.find_skipped_units(skipped),
+        adds_found_data=not keeps_module,
     )
     profile = replace(profile, linked_units=(*found.protected, *found.omitted))
     if profile.parts:
