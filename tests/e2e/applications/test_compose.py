@@ -44,7 +44,7 @@ services:
     ports: ["127.0.0.1:8000:80", "8080:80"]
     volumes: ["./www:/www", "/data/uploads:/uploads", "db:/db", "bound:/bound", "/etc/localtime:/etc/localtime:ro"]
     depends_on: [worker]
-  worker: {image: wiki, restart: unless-stopped, command: sleep 9999, stop_signal: SIGKILL}
+  worker: {image: wiki, restart: unless-stopped, command: sleep 9999, stop_signal: SIGKILL, volumes: [/anonymous]}
 volumes:
   db: {}
   bound: {driver_opts: {type: none, o: bind, device: /data/bound}}
@@ -76,7 +76,7 @@ def check_start_without_the_override(office: Office, compose: str) -> None:
     office.sh("n1", f"cd /opt/my-wiki && {compose} -f docker-compose.yml up -d")
     office.wait_success("n1", f"docker exec {WEB} grep compose_my.wiki /proc/1/cgroup")
     office.wait_success("n1", f"docker inspect -f '{{{{.HostConfig.CgroupParent}}}}' {WEB} | grep compose_my.wiki")
-    add_record(office, 5)
+    office.wait_page(f"http://{VIP}/cgi-bin/count", "hello 5 5 5 5 5")
 
 
 @pytest.mark.parametrize("compose", ["docker-compose", "docker compose"], ids=["debian", "plugin"])
@@ -120,12 +120,13 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         office.sh("n2", "grep -x 1 /sys/fs/cgroup/compose_my.wiki.slice/cgroup.freeze && { ifdown eth0; ifup eth0; }")
         office.wait_redundant("wiki")
         office.wait_success("n2", NO_CONTAINER)
-        check_start_without_the_override(office, compose)
+        if compose == "docker compose":  # Compose 1 would not pass on the volume that only the image declares.
+            check_start_without_the_override(office, compose)
         office.sh("n1", f"docker exec {WEB} sh -c 'echo note >/later'")
         office.wait_success("n1", "hasys diff wiki | grep web:/later")
 
         office.sh("n1", "hasys unprotect wiki --yes")
-        add_record(office, 6, "192.0.2.11")
+        add_record(office, 5, "192.0.2.11")
         office.sh("n1", f'{POLICY} | grep always && test "$(cat /opt/my-wiki/.env)" = GREETING=hello')
         for name in ("n1", "n2"):
             office.sh(name, "! ls /opt/my-wiki /etc/systemd/system | grep -e ^compose -e hasys-compose")
