@@ -21,6 +21,7 @@ import pytest
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
 from hasys.cli import cluster_connection
+from hasys.cli.commands import member
 from hasys.cli.main import app
 from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp
@@ -585,15 +586,36 @@ def time_out_replacing(cluster: SimulatedCluster, node: str) -> list[str]:
     return command
 
 
-def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
+def record_proofs(cluster: SimulatedCluster, **outcomes: str) -> Ref:
     Path("proof.yaml").write_text(
         "{apiVersion: hasys/v1, kind: Monitor, metadata: {name: proof, group: db},"
         " spec: {tcp: {host: 127.0.0.1, port: 3306}, action: Alert, proof: {}}}"
     )
-    with prepared(Scenario("", (SERVICE, "member include n3 db --yes", "apply proof.yaml"))) as cluster:
-        with cluster.nodes.editing(ref := Ref("Monitor", "db", "proof")) as status:
-            for node, outcome in (("n2", "Passed"), ("n3", "Failed")):
-                status.proof.results[node].node, status.proof.results[node].outcome = node, outcome
+    cluster.must_run("apply", "proof.yaml")
+    with cluster.nodes.editing(ref := Ref("Monitor", "db", "proof")) as status:
+        for node, outcome in outcomes.items():
+            status.proof.results[node].node, status.proof.results[node].outcome = node, outcome
+    return ref
+
+
+@pytest.mark.parametrize(("outcome", "kept"), [("Passed", []), ("Failed", ["n2"])])
+def test_invitation_discards_a_proof_unless_it_has_failed(outcome: str, kept: list[str]) -> None:
+    with prepared(Scenario("", (SERVICE,))) as cluster:
+        ref, status = record_proofs(cluster, n2=outcome), cluster.engine.status
+        cluster.nodes.cut_power("n2", boots=False)
+        cluster.sleep(30)
+        cluster.patch.setattr(cluster.engine, "status", lambda: replace(status(), connected=("n1", "n3", "w")))
+        cluster.patch.setattr(cluster.engine, "live_voters", lambda: frozenset(("n1", "n3", "w")))
+        cluster.patch.setattr(cluster_connection, "connect", lambda: Process(cluster, lambda _: None))
+        cluster.patch.setattr(member, "_prepare_new_member", lambda new, *_: SimpleNamespace(member=new))
+        cluster.patch.setattr(member, "_create_member_dir", lambda *_: Path("new"))
+        cluster.complete(member.recreate_member_dir("n2"))
+        assert list(cluster.machine.get(ref).monitor.status.proof.results) == kept
+
+
+def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
+    with prepared(Scenario("", (SERVICE, "member include n3 db --yes"))) as cluster:
+        ref = record_proofs(cluster, n2="Passed", n3="Failed")
         command = time_out_replacing(cluster, "n2")
         cluster.nodes.leases.alive.add("n2")
         cluster.sleep(30)
@@ -603,6 +625,15 @@ def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
         cluster.must_run(*command)
         cluster.must_run("switchover", "db", "--to", "n2")
         assert unfinished_commands(cluster) == []
+
+
+def test_replacement_does_not_drain_a_lost_node_on_which_a_group_waits() -> None:
+    with prepared(Scenario("", (SERVICE, "drain n2"))) as cluster:
+        cluster.nodes.cut_power("n1", boots=False)
+        cluster.sleep(30)
+        process = cluster.run("member", "replace", "n1", "n1", "--address", "192.0.2.1", "--ca", ".", "--out", ".")
+        assert (process.exit_status, process.steps) == (1, [])
+        assert "hasys switchover db" in process.terminal.getvalue()
 
 
 def test_abandoned_replacement_ends_with_the_membership() -> None:

@@ -7,6 +7,7 @@ import hashlib
 import ipaddress
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
+from functools import partial
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
@@ -74,9 +75,9 @@ class MaintenanceService:
             raise Refused(
                 cluster_level.upgrade_required_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
             )
-        if request.new_machine or self._directory.get(member.name) is None:
-            await retry_write_on_errors(lambda attempt: self._forget_proofs(member.name, call, attempt), Conflict)
+        forget_proofs = partial(self._forget_proofs, member.name, call)
         if self._directory.get(member.name) is None:
+            await retry_write_on_errors(forget_proofs, Conflict)
             await self._change_policy(call, lambda planner: planner.add(member))
         if member.has_store:
             await self._engine.add_member(member, timeout=MEMBER_CHANGE_TIMEOUT)
@@ -84,6 +85,8 @@ class MaintenanceService:
             self._directory.refresh()
         else:
             await self._store_observer_node(member, call)
+        if request.new_machine:  # Only now, because a refused request leaves the old machine in its place.
+            await retry_write_on_errors(forget_proofs, Conflict)
         return self._member_change_response()
 
     async def _forget_proofs(self, name: str, call: CallContext, attempt: int) -> None:

@@ -13,7 +13,7 @@ import click
 from click.core import ParameterSource
 
 from hasys.api.schema.json_output import pick_fields
-from hasys.api.schema.proofs import proof_monitors
+from hasys.api.schema.proofs import ProofOutcome, proof_monitors
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.quorum_mode_restrictions import check_replica_commands
 from hasys.cli import cluster_connection
@@ -425,9 +425,9 @@ async def recreate_member_dir(name: str) -> None:
         try:
             membership = await client.members()
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
-            has_proofs = bool(proof_monitors((await client.list("Monitor")).objects))
+            monitors = proof_monitors((await client.list("Monitor")).objects)
         except Unavailable:  # A new cluster has no leader until this member is up.
-            local_config, has_proofs = load_local_member(current_cluster_dir()), False
+            local_config, monitors = load_local_member(current_cluster_dir()), []
             is_pair = local_config.policy and not local_config.absent_voter
             if is_pair and local_config.object_cache_file.exists():  # Only a leader could admit the member.
                 raise Refused(
@@ -463,7 +463,8 @@ async def recreate_member_dir(name: str) -> None:
             )
         )
     new = _prepare_new_member(member_from_proto(view.name, view), None, None, None)
-    if has_proofs:
+    # The same machine may return instead, so a failure must stay on record.
+    if monitors and all(monitor.status.proof.results[name].outcome != ProofOutcome.FAILED for monitor in monitors):
         async with cluster_connection.connect() as client:
             await client.add_member(name, pb.NodeSpec(**_member_fields(new.member)), new_machine=True)
     _create_member_dir(new, membership)
