@@ -180,6 +180,11 @@ def with_job_wait(spec: pb.OperationSpec, seconds: float = DEFAULT_WAIT_SECONDS)
     return result
 
 
+def report_job_wait(on_progress: Callable[[str], None]) -> Callable[[pb.Operation], None]:
+    """Return an ``on_update`` that reports only the scheduled jobs for which an operation waits."""
+    return lambda update: on_progress(get_prose(update.status, "message")) if update.status.job_wait_until else None
+
+
 async def list_interrupted_jobs(cluster: Client, operation: pb.Operation) -> list[str]:
     """Return the messages about the runs that ended early during an operation, unless no server answers in time."""
     query = api.EventFilter(reasons=["JobInterrupted"], since=operation.status.started)

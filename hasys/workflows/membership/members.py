@@ -24,7 +24,7 @@ from hasys.workflows.membership.group_nodes import (
     load_group,
     node_names,
 )
-from hasys.workflows.operations import OperationFailed, run_operation_or_raise, with_job_wait
+from hasys.workflows.operations import OperationFailed, report_job_wait, run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
@@ -100,7 +100,7 @@ async def evacuate_and_remove(client: Client, name: str, on_progress: ProgressCa
     groups = await list_groups(client)
     check_can_leave(name, members, groups, (await client.status()).cluster.policy)
     try:
-        await drain_node(client, name, DRAIN_REASON)
+        await drain_node(client, name, DRAIN_REASON, on_progress)
         await remove_from_groups(client, name, on_progress)
         await client.remove_member(name)
     except HasysError:
@@ -178,7 +178,7 @@ def check_no_group_stranded(name: str, groups: Iterable[pb.Group]) -> None:
         )
 
 
-async def drain_node(client: Client, name: str, reason: str) -> None:
+async def drain_node(client: Client, name: str, reason: str, on_progress: ProgressCallback = ignore_progress) -> None:
     """Move all groups off the node, and wait until those that were running have started elsewhere.
 
     Raises :class:`Refused` if a group cannot move or fails to start, and :class:`TimedOut`.
@@ -186,7 +186,7 @@ async def drain_node(client: Client, name: str, reason: str) -> None:
     running = _groups_to_restart(await client.status(), name)
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=reason)
     try:
-        await run_operation_or_raise(client, with_job_wait(spec), DRAIN_TIMEOUT_SECONDS)
+        await run_operation_or_raise(client, with_job_wait(spec), DRAIN_TIMEOUT_SECONDS, report_job_wait(on_progress))
     except OperationFailed as error:
         raise Refused(
             msg("member_workflow.drain_failed", "cannot move the groups off the node: {message}", message=error)

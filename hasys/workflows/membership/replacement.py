@@ -375,7 +375,7 @@ async def _hand_over(
 
     await _wait(explain_differences, timeout, on_progress)
     on_progress(msg("member_workflow.draining", "moving the groups off {node} ...", node=old))
-    await drain_node(client, old, "replace")
+    await drain_node(client, old, "replace", on_progress)
 
 
 async def _warn_about_differences(

@@ -14,7 +14,7 @@ from hasys.util.waiting import Attempts
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.drill import run_drill
-from hasys.workflows.operations import run_operation_or_raise, with_job_wait
+from hasys.workflows.operations import report_job_wait, run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
@@ -75,7 +75,9 @@ async def prove_by_switchover(
     before, result = (await _reload(cluster, monitor)).status.proof.results[node], mpb.Proof()
     try:
         try:
-            await run_operation_or_raise(cluster, with_job_wait(_switchover(group, node)), timeout)
+            await run_operation_or_raise(
+                cluster, with_job_wait(_switchover(group, node)), timeout, report_job_wait(on_progress)
+            )
             cause = await wait_for_answer(cluster, monitor, timeout)
         except HasysError as error:
             cause = str(error)

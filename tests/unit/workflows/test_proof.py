@@ -23,7 +23,7 @@ MONITOR = pb.Monitor(
 def test_interrupted_switchover_moves_back_as_soon_as_it_can(monkeypatch: pytest.MonkeyPatch) -> None:
     group, moves = pb.Group(status={"assignment": {"node": "n1"}}), []
 
-    async def switch_over(cluster, spec, timeout) -> None:
+    async def switch_over(cluster, spec, *_) -> None:
         moves.append(spec.node)
         if len(moves) == 2:
             raise Refused("n1 is not in sync yet")
@@ -44,7 +44,7 @@ def test_interrupted_switchover_moves_back_as_soon_as_it_can(monkeypatch: pytest
 def test_interruption_cancels_a_switchover_that_waits_for_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
     group, operations = pb.Group(status={"assignment": {"node": "n1"}, "phase": "Running"}), []
 
-    async def run(cluster, spec, timeout) -> None:
+    async def run(cluster, spec, *_) -> None:
         operations.append(
             pb.Object(operation={"metadata": {"name": "op"}, "spec": spec, "status": {"state": "Pending"}})
         )
