@@ -367,6 +367,7 @@ class DrillCoordinator:
         async with self._spawn("clone", directories) as process:
             run_pass = _make_clone_pass_runner(process)
             await run_pass(ClonePass.ALL)
+            error: ReplicaChangedDuringFreeze | None = None
             for frozen_pass in FROZEN_PASSES:
                 await run_pass(ClonePass.ALL)
                 self._restore_priority(process)  # From now on the primary waits for it.
@@ -391,7 +392,7 @@ class DrillCoordinator:
         )
 
     def _restore_priority(self, process: Process) -> None:
-        """Give a drill process an ordinary share of the CPU. The next one lowers the cgroup's weight again."""
+        """Give a drill process an ordinary share of the CPU until it exits. The next one lowers the weight again."""
         os.setpriority(os.PRIO_PROCESS, process.pid, 0)
         with suppress(OSError):  # The controller is not enabled.
             (self._cgroup.path / "cpu.weight").write_text("100")
