@@ -58,16 +58,20 @@ class DependencyWatch:
     def _select(self, status: UnitStatus) -> tuple[str, ...]:
         # Some driver must count each failure, or a crash loop would never cause a failover. That rules out a service
         # without a driver, and a unit that this one takes down in turn.
-        names = _related(status, _DEPENDENCIES) - _related(status, (*_DEPENDENTS, "TriggeredBy")) - {"sysinit.target"}
+        names = _related(status, _DEPENDENCIES) - _related(status, (*_DEPENDENTS, "TriggeredBy"))
+        owners = _related(status, ("BindsTo", "PartOf"))  # The targets in Requires= are mostly those of the machine.
         return tuple(
             name
             for name in sorted(names)
-            if name.endswith((".socket", ".target")) or _is_resource(self._systemctl, name)
+            if (name.endswith(".target") and name in owners)
+            or _is_resource(self._systemctl, name.replace(".socket", ".service"))
         )
 
-    async def find_stopped(self) -> tuple[str, ...]:
+    async def find_stopped(self, status: UnitStatus) -> tuple[str, ...]:
         """Return the dependencies that have gone down since the unit was last seen running."""
         known, self._invocations = self._invocations, {}
+        if status["Result"] != "success":  # A target has no driver, and may have stopped because of this failure.
+            known = {name: value for name, value in known.items() if not name.endswith(".target")}
         with suppress(TemporaryError):
             others = await self._systemctl.show(*known, timeout=START_QUERY_TIMEOUT_SECONDS) if known else ()
             return tuple(

@@ -372,7 +372,7 @@ class SystemdService(Service):
                 ),
                 code,
                 may_be_intended=status["Result"] not in CRASH_RESULTS,
-                stopped_with=await self._dependencies.find_stopped(),
+                stopped_with=await self._dependencies.find_stopped(status),
             )
         try:
             await self._reconcile_unit(status)

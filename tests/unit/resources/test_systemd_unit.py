@@ -547,3 +547,15 @@ async def test_restart_brings_back_the_dependents_that_have_no_driver(tmp_path: 
         await harness.create_driver().run()
     assert harness.systemd.log[-1] == "start --no-block --job-mode=ignore-requirements -- proxy.service cache.service"
     assert (harness.systemd.runtime_dir / "worker.service.d/hasys.dependents").read_text() == "1 exporter.service"
+
+
+@pytest.mark.parametrize(("result", "restarts"), [("success", 0), ("signal", 1)])
+async def test_stopped_target_does_not_excuse_a_crash(tmp_path: Path, result: str, restarts: int) -> None:
+    async with running(tmp_path) as harness:
+        target = harness.systemd.add_unit("shop.target", is_resource=False)
+        harness.systemd.properties |= {"PartOf": "shop.target", "Result": result}
+        await anyio.sleep(5)
+        target["ActiveState"] = "inactive"
+        harness.systemd.set_unit_state("inactive", "dead")
+        await anyio.sleep(30)
+        assert (harness.starts, harness.driver.condition.restarts) == (2, restarts)
