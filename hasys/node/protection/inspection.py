@@ -52,8 +52,7 @@ MAX_SCANNED_FILES = 20_000
 """The number of files in each directory whose owners are examined."""
 MAX_TIMEOUT_SECONDS = 1800
 """The limit for the timeouts that are taken from a unit, which may have none."""
-DATABASE_STOP_SECONDS = 90
-"""The time in which a database of an application must stop. After a kill, it recovers as it does in any failover."""
+POSTGRESQL_STOP_SECONDS = 90
 MAX_BACKOFF_SECONDS = 3600
 CONNECT_TIMEOUT_SECONDS = 2.0
 
@@ -61,7 +60,6 @@ _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre"
 _SECRET = re.compile(
     r"^[^#;\n]*((pass|pwd|secret|token|key)\w*\W*[=: ]\s*\S|://[^/\s]+:[^/\s]+@)", re.IGNORECASE | re.MULTILINE
 )
-_RECOVERING_DATABASES = frozenset(("postgres", "postmaster", "mariadbd", "mysqld", "mongod"))
 _STOP_TIMEOUT_SETTING = re.compile(rb"^\s*Timeout(Stop)?Sec\s*=", re.MULTILINE)
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 
@@ -224,6 +222,18 @@ def inspect_units(
         for path in sorted(local_files)
         if not is_within(path, ("/etc/dbconfig-common",))
     )
+    for index, part in enumerate(parts):
+        if is_application and _has_excessive_stop_timeout(statuses[index], packages):
+            parts[index] = replace(part, stop_seconds=POSTGRESQL_STOP_SECONDS)
+            warnings.append(
+                msg(
+                    "protect.stop_limited",
+                    "{unit} will be killed if it does not stop within {seconds} s, and then recovers from its log; to "
+                    "allow more time, first set TimeoutStopSec with 'systemctl edit {unit}'",
+                    unit=part.unit,
+                    seconds=POSTGRESQL_STOP_SECONDS,
+                )
+            )
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
     warnings += () if is_application else undecided
     problems = (
@@ -255,9 +265,7 @@ def inspect_units(
         start_seconds=front.start_seconds,
         stop_seconds=front.stop_seconds,
         findings=Findings(problems, tuple(warnings)),
-        parts=tuple(
-            _limit_stop(part, item, packages) for part, item in zip(parts, services, strict=True) if is_application
-        ),
+        parts=tuple(parts) if is_application else (),
     )
 
 
@@ -327,17 +335,17 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
     )
 
 
-def _limit_stop(part: UnitProfile, service: RunningService, packages: PackageDatabase) -> UnitProfile:
-    """Shorten the stop timeout of a database, unless the administrator has chosen it.
+def _has_excessive_stop_timeout(status: UnitStatus, packages: PackageDatabase) -> bool:
+    """Return whether this is PostgreSQL with its package's timeout, for which a hung server would hold up a failover.
 
-    Packages allow up to an hour, for which a database that hangs would hold up the failover of its application.
+    Other databases keep theirs, because a kill can cost them data, such as MyISAM tables or the memory of Redis.
     """
-    if part.runs_in or _RECOVERING_DATABASES.isdisjoint(service.facts.names):
-        return part
-    files = _list_custom_unit_files([service.status], packages)
-    if any(_STOP_TIMEOUT_SETTING.search(read_or_empty(Path(file))) for file in files):
-        return part
-    return replace(part, stop_seconds=min(part.stop_seconds, DATABASE_STOP_SECONDS))
+    files = _list_custom_unit_files([status], packages)
+    return (
+        status["Id"].startswith("postgresql")
+        and parse_timeout(status["TimeoutStopUSec"]) > POSTGRESQL_STOP_SECONDS
+        and not any(_STOP_TIMEOUT_SETTING.search(read_or_empty(Path(file))) for file in files)
+    )
 
 
 def is_listening(listener: Listener, address: str) -> bool:

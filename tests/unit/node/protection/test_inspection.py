@@ -6,28 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from hasys.model.service_protection import UnitProfile
 from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import inspection
 from hasys.node.protection.packages import open_package_database
-from hasys.node.protection.path_selection import PathSelection
-from hasys.node.protection.processes import ProcessFacts
-from hasys.node.protection.service_paths import RunningService
 
 
 @pytest.mark.parametrize(
-    ("program", "override", "seconds"),
-    [
-        ("postgres", "", 90),
-        ("mariadbd", "Nice=1", 90),
-        ("postgres", "TimeoutStopSec=30min", 1800),
-        ("redis-server", "", 1800),
-    ],
+    ("unit", "override", "expected"),
+    [("postgresql@15-main", "Nice=1", True), ("postgresql-16", "TimeoutStopSec=1h", False), ("mariadb", "", False)],
 )
-def test_database_that_recovers_from_a_kill_must_stop_soon(
-    tmp_path: Path, program: str, override: str, seconds: int
+def test_only_the_packaged_stop_timeout_of_postgresql_is_shortened(
+    tmp_path: Path, unit: str, override: str, expected: bool
 ) -> None:
     (file := tmp_path / "override.conf").write_text(f"[Service]\n{override}\n")
-    service = RunningService(UnitStatus({"DropInPaths": str(file)}), ProcessFacts(names=[program]), (), PathSelection())
-    part = UnitProfile("db.service", stop_seconds=1800)
-    assert inspection._limit_stop(part, service, open_package_database()).stop_seconds == seconds
+    status = UnitStatus({"Id": f"{unit}.service", "DropInPaths": str(file), "TimeoutStopUSec": "1h"})
+    assert inspection._has_excessive_stop_timeout(status, open_package_database()) is expected
