@@ -14,7 +14,7 @@ from hasys.linux import procfs
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings
-from hasys.node.protection.generated.restart_loops import find_pause
+from hasys.node.protection.generated.restart_loops import MAX_PAUSE_SECONDS, find_pause
 from hasys.node.protection.generated.running_programs import CRON_UNITS, RC_LOCAL_UNIT, Program
 from hasys.node.protection.generated.start_lines import Expansion
 from hasys.node.protection.generated.unit_files import HEADER, GeneratedUnit, Origin, environment_file, quote_argument
@@ -61,6 +61,13 @@ def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> Generate
         for start in starts
         if start.scripts
     )
+    too_rare = msg(
+        "generated.long_pause",
+        "the loop of {unit} sleeps for over an hour, but hasys would repeat it hourly; replace the loop with a cron "
+        "job, or add --skip {unit}",
+        unit=unit,
+    )
+    obstacles = (too_rare,) if (find_pause(program) or 0) > MAX_PAUSE_SECONDS else ()
     note = msg(
         "generated.program_note",
         "Process {pid} is stopped. Its environment is kept in {path}, which only root can read. Its output goes to "
@@ -75,7 +82,7 @@ def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> Generate
         origin=Origin(
             tuple(start.line for start in starts), process=(program.pid, procfs.started_at(program.pid) or 0)
         ),
-        findings=Findings(warnings=tuple(warnings)),
+        findings=Findings(obstacles, tuple(warnings)),
         notes=(note,),
         environment=select_environment(program) | secrets,
         programs=(command,),

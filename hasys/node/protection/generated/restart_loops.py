@@ -11,6 +11,8 @@ from hasys.node.protection.generated import start_lines
 from hasys.node.protection.generated.running_programs import Program, list_wrappers, read_program
 
 MIN_PAUSE_SECONDS = 1
+MAX_PAUSE_SECONDS = 3600
+"""The longest backoff of a resource."""
 
 _KEYWORD = re.compile(r"(?:^|[;&|({]|\b(?:do|then|else)\s)\s*(while|until|for|done)\b", re.MULTILINE)
 _ENDLESS = re.compile(r"while\b(?![^;\n]*(\bread\b|-[lg][te]\b|[<>]))(?!\s*!)|until\s+false|for\s*\(\(\s*;\s*;")
@@ -55,7 +57,10 @@ def parse_pause(script: str, name: str) -> int | None:
             name not in text and not re.search(r"\bbreak\b", loop) and text.rstrip("; \n").endswith(loop)
         )
         if is_inside and not is_retry:
-            return max([MIN_PAUSE_SECONDS, *(int(number) * _SECONDS[unit] for number, unit in _SLEEP.findall(loop))])
+            loop_on_success = re.sub(r"\|\|\s*(\{[^}]*\}|[^;\n]*)", "", loop)
+            unconditional = re.sub(r"(?s)\bif\b.*?\bfi\b", "", loop_on_success)
+            sleeps = _SLEEP.findall(unconditional) or _SLEEP.findall(loop_on_success)
+            return max([MIN_PAUSE_SECONDS, *(int(number) * _SECONDS[unit] for number, unit in sleeps)])
     return None
 
 

@@ -128,6 +128,7 @@ def test_refusal_has_a_draft(program: Program) -> None:
         ('JOB=/opt/job.php\nCMD="php $JOB"\nWAIT=7\nwhile [ 1 ]; do $CMD; sleep ${WAIT}; done &', 7),
         ("for ((;;)); do until nc -z db 1; do :; done; php job.php || break; done", 1),
         ("while true; do [ -f stop ] && break; php job.php; done", 1),
+        ("while :; do php job.php || sleep 300; if [ -f x ]; then sleep 60; fi; sleep 2; done", 2),
         ("while php job.php; do sleep 2; done", 2),
         ("run() { php job.php; }\nwhile sleep 3; do run; done", 3),
         ("while true; do composer start; done\n", 1),
