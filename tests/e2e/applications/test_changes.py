@@ -81,10 +81,12 @@ def test_groups_on_different_nodes_become_one_application(images: Images) -> Non
         # A script for version 0.3.0 protects the units one by one.
         output = office.sh("n1", f"hasys protect nginx --group shop --address {VIP} --yes").output
         advice = "hasys protect php8.2-fpm.service --group shop"
-        assert advice in output
+        assert "hasys protect mariadb.service php8.2-fpm.service --group shop" in output
+        assert has_message(output, "proof.plan_none")
         assert not has_message(output, "protect.redundant")
         office.sh("n1", f"hasys protect mariadb --group db --address {SECOND_ADDRESS} --yes")
-        office.sh("n1", f"hasys status shop | grep -F '{advice}' && {advice} --dry-run")
+        office.wait_success("n1", f"hasys diff shop -o json | grep -F '{advice}'")
+        office.sh("n1", f"hasys status shop | grep 'not redundant' && {advice} --dry-run")
         office.sh("n1", "hasys protect php8.2-fpm --group php --path /data/invoices --yes")
         for group, module in (("shop", "website"), ("db", "mariadb")):
             office["n1"].run(f"hasys get group {group} -o yaml | grep 'name: {module}'")

@@ -10,7 +10,7 @@ from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
 from hasys.cli.commands.protect import jobs, proposal
 from hasys.cli.commands.protect.local_parts import with_local_parts
-from hasys.cli.commands.protect.proof import ProofPlan, plan_proof, run_proof
+from hasys.cli.commands.protect.proof import NONE, ProofPlan, plan_proof, run_proof
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
@@ -186,7 +186,10 @@ def _report_findings(request: Request, findings: Findings) -> None:
 def _plan_proof(request: Request, objects: Sequence[pb.Object]) -> ProofPlan | None:
     profile = request.profile
     listeners = [*profile.listeners, *(listener for part in profile.parts for listener in part.listeners)]
-    return plan_proof(request.group, objects, profile.units, listeners, request.proof, request.report)
+    options = request.proof
+    if profile.linked_units and not options.method:  # A drill would wait minutes for the units that the group lacks.
+        options = replace(options, method=NONE)
+    return plan_proof(request.group, objects, profile.units, listeners, options, request.report)
 
 
 def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
