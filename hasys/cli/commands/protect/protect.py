@@ -69,13 +69,13 @@ def _require_paths(added: Sequence[str], skipped: Sequence[str]) -> None:
             existing.convert(path, option, context)
 
 
-def _resolve_skipped(context: click.Context, option: click.Parameter, words: Sequence[str]) -> tuple[str, ...]:
+def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tuple[str, ...]:
     """Resolve the paths among the arguments of ``--skip``. Any other word names a unit."""
 
     def resolve(word: str) -> str:
         if LAYER_PATH.match(word) or ("/" not in word and not os.path.exists(word)):
             return word
-        if "/" not in word and show_unit(f"{word.removesuffix('.service')}.service").is_active:
+        if "/" not in word and not prefers_paths and show_unit(f"{word.removesuffix('.service')}.service").is_active:
             raise click.UsageError(
                 msg(
                     "protect.ambiguous_skip",
@@ -83,7 +83,7 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
                     name=word,
                 )
             )
-        return str(_PATH.convert(word, option, context))
+        return str(_PATH.convert(word, None, None))
 
     return tuple(map(resolve, words))
 
@@ -111,7 +111,7 @@ def _resolve_skipped(context: click.Context, option: click.Parameter, words: Seq
     help="Also replicate this directory or file, or add this job. Can be repeated. A path implies --no-module.",
 )  # fmt: skip
 @click.option(
-    "--skip", "skipped", multiple=True, callback=_resolve_skipped, metavar="PATH|UNIT",
+    "--skip", "skipped", multiple=True, metavar="PATH|UNIT",
     help="Leave out this directory, file, unit or job. Can be repeated. A path implies --no-module.",
 )  # fmt: skip
 @click.option(
@@ -161,6 +161,7 @@ def protect(
     with report_proposal(output, expect, dry_run=dry_run) as report:
         describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))
         if group and not describes_new_group and (merged or addition.group_exists(group)):
+            skipped = _resolve_skipped(skipped)
             later_proof.change_and_prove(
                 addition.Addition(
                     group, unit, added, skipped, sorted(set(merged)), dry_run, force, yes, timeout, report
@@ -174,11 +175,15 @@ def protect(
                     "group_change.merge_usage", "--merge needs --group, and no option for a new group such as --address"
                 )
             )
+        is_scripted = selection.is_scripted_service(jobs.split_jobs(unit)[0], asks=not (yes or dry_run))
+        skipped = _resolve_skipped(skipped, prefers_paths=is_scripted)
         _require_paths(added, skipped)
+        # Scripts rely on any file to rule out the module, even that of a job.
+        names_files = not settings and any(map(os.path.isfile, _only_paths((*added, *skipped))))
         unit, added, added_jobs = jobs.separate_added_jobs(unit, added)
         skipped, skipped_jobs = jobs.split_jobs(skipped)
-        is_alone = bool(settings) or selection.is_scripted_service(unit, asks=not (yes or dry_run))
-        allows_module = not (no_module or added or _only_paths(skipped))
+        allows_module = not (no_module or added or _only_paths(skipped) or (is_scripted and names_files))
+        is_alone = is_scripted or bool(settings)
         if not unit:
             application = selection.choose_application(skipped, may_ask=output != "json")
             unit, group = application.units, group or application.name
