@@ -18,6 +18,7 @@ ALLOWED_SKIPS = {
     "tests/e2e/etcd/test_etcd_separate_network.py::*two members-silently?": (
         "Two members cannot tell which of them is cut off."
     ),
+    "tests/integration/comparison/kernel/test_page_cache.py::*": "It needs a kernel with a mounted memory controller.",
 }
 """The tests that may be skipped, as patterns of node ids, with the reasons."""
 MISSING_POSTGRESQL = "needs another major version of PostgreSQL: sh tools/postgresql.sh"

@@ -41,7 +41,7 @@ def test_only_new_unread_files_in_the_cache_of_the_group_count(tmp_path: Path) -
     if not (own := processes.list_memory_cgroups(membership)) or not os.path.exists("/proc/kpagecgroup"):
         pytest.skip("needs the memory controller")
     with mounted_disk(tmp_path / "image", tmp_path / "root") as root:
-        files = {name: root / f"data/{name}/1" for name in ("appended", "new", "evicted", "read", "leased")}
+        files = {name: root / f"data/{name}/1" for name in ("appended", "new", "uncached", "read", "leased")}
         for file in files.values():
             file.parent.mkdir(parents=True)
         files["appended"].write_text("x")
@@ -49,10 +49,10 @@ def test_only_new_unread_files_in_the_cache_of_the_group_count(tmp_path: Path) -
         until(lambda: read_file_clock(root) > since, 30, "the clock of the files", every=0.001)
         for name, file in files.items():
             with file.open("ab", buffering=0) as stream:
-                stream.write(bytes(mmap.PAGESIZE))  # This small disk has blocks of less than a page.
-                if name == "evicted":
-                    os.fsync(stream.fileno())
-                    os.posix_fadvise(stream.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                if name == "uncached":
+                    stream.truncate(mmap.PAGESIZE)
+                else:
+                    stream.write(bytes(mmap.PAGESIZE))  # This small disk has blocks of less than a page.
         os.utime(files["read"], (time.time() + 1, time.time()))
         with files["leased"].open("r+") as leased:
             fcntl.fcntl(leased, fcntl.F_SETSIG, signal.SIGURG)  # SIGIO would end the test run.
