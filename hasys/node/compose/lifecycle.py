@@ -75,7 +75,7 @@ def start(project: Project, config: Config) -> None:
     """Start the containers in the project's slice."""
     projects.write_override(project, config)
     _create_external_objects(project, config)
-    containers, options = list_containers(project.name), ["--detach"]
+    containers, options = remove_displaced(project, list_containers(project.name)), ["--detach"]
     remove_restart_policies(containers)
     try:
         for line in save_endangered_layers(project, containers, override=True):
@@ -86,6 +86,19 @@ def start(project: Project, config: Config) -> None:
         log.warning("starting the existing containers, because their files could not be saved: %s", error)
         options.append("--no-recreate")
     project.up(config, *options, override=True)
+
+
+def remove_displaced(project: Project, containers: Sequence[Container]) -> list[Container]:
+    """Remove the containers with a wrong volume, which Compose 1 would pass on, and return the others."""
+    displaced = [container for container in containers if project.find_wrong_volumes(container)]
+    stop(displaced)
+    for line in save_layers([container for container in displaced if layers.list_changed_files(container)]):
+        log.warning("%s", line)
+    for container in displaced:
+        volumes = ", ".join(project.find_wrong_volumes(container))
+        log.warning("%s gets its replicated volumes back; Docker keeps the volumes %s", container.service, volumes)
+        docker.run("rm", container.id)
+    return [container for container in containers if container not in displaced]
 
 
 def save_endangered_layers(project: Project, containers: Sequence[Container], *, override: bool) -> list[str]:

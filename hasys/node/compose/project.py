@@ -82,6 +82,13 @@ class Project:
         scales = (f"--scale={name}={count}" for name, count in services.items() if count > 1)
         self.compose("up", "--no-build", *options, *scales, *services, override=override)
 
+    def find_wrong_volumes(self, container: Container) -> list[str]:
+        """Return the anonymous volumes that a container without the override has in place of the replicated ones."""
+        if container.is_confined or self.services.get(container.service, 1) != 1:
+            return []
+        recorded = self.anonymous_volumes.get(container.service, {})
+        return [name for path, name in container.anonymous_volumes.items() if recorded.get(path, name) != name]
+
     def find_outdated(self, containers: Sequence[Container], *, override: bool) -> list[Container]:
         """Return the containers that ``up`` may recreate, because their settings or their image have changed."""
         hashes = self.compose("config", "--hash=*", override=override, check=False).stdout.split()

@@ -32,6 +32,8 @@ IDLE_SECONDS, BUSY_SECONDS = 30.0, 2.0
 """The time between two queries of Docker while nothing changes, and after a change."""
 SETTLE_SECONDS = 15.0
 """The time without a change after which a Compose command of the user is taken to have finished."""
+URGENT_SETTLE_SECONDS = 3.0
+"""The same while a service is down, because its container could not be left running."""
 STABLE_SECONDS = 60.0
 """The time after which a running container counts as a working service."""
 CRASH_LIMIT_SECONDS = 120.0
@@ -60,6 +62,8 @@ class Supervisor:
         self._inputs = self._read_signatures()
         self._is_valid = True
         self._expects_stray = False
+        self._must_start = False
+        """Whether this process has stopped containers and not yet replaced them."""
         self._scopes: list[str] = []
         self._other_scopes: list[str] = []
         self._states: list[tuple[str, str]] = []
@@ -106,7 +110,9 @@ class Supervisor:
     def _check(self, containers: Sequence[Container], now: float) -> None:
         running = [container for container in containers if container.is_running]
         strays = [container for container in running if not container.is_confined]
-        unreachable = [container for container in strays if not lifecycle.expose_to_fence(container)]
+        unsafe = [
+            item for item in strays if not lifecycle.expose_to_fence(item) or self.project.find_wrong_volumes(item)
+        ]
         self._expects_stray = any(item.status == "created" and not item.is_confined for item in containers)
         remove_restart_policies(containers)
         if (states := [(container.id, container.status) for container in containers]) != self._states:
@@ -117,13 +123,20 @@ class Supervisor:
         for container in containers:
             self._restart_if_crashed(container, now)
         self._record(containers, created, now)
-        has_settled = now - self._changed_at > SETTLE_SECONDS
-        if has_settled and not running:
-            raise Refused(msg("compose.all_stopped", "no container of {name} is running", name=self.project.name))
-        if strays and (has_settled or unreachable):
-            log.warning("recreating %s in the project's slice", strays[0].service)
+        quiet_seconds = now - self._changed_at
+        if (strays or self._must_start) and quiet_seconds > (
+            URGENT_SETTLE_SECONDS if self._must_start else SETTLE_SECONDS
+        ):
+            log.warning("recreating the containers that were started without %s", projects.OVERRIDE_NAME)
+            self._must_start = True
             lifecycle.stop(strays)
             lifecycle.start(self.project, self._config)
+            self._must_start = False
+        elif unsafe:
+            self._must_start = True
+            lifecycle.stop(unsafe)
+        elif not running and quiet_seconds > SETTLE_SECONDS:
+            raise Refused(msg("compose.all_stopped", "no container of {name} is running", name=self.project.name))
         self._report(containers, now)
 
     def _policy_of(self, container: Container) -> str:
@@ -181,13 +194,15 @@ class Supervisor:
                 and (self._policy_of(item) != "no" or not item.is_confined or now - since >= STABLE_SECONDS)
             )
         ]
-        self.project = projects.with_containers(self.project, lasting, lasting)
+        intact = [item for item in lasting if not self.project.find_wrong_volumes(item)]
+        self.project = projects.with_containers(self.project, intact, lasting)
         projects.save(self.project)
         projects.write_override(self.project, self._config)
 
     def _report(self, containers: Sequence[Container], now: float) -> None:
         current = [item for item in containers if item.service in self._config["services"]]
         current = [item for item in current if item.is_confined or item.is_running]
+        current = [item for item in current if not self.project.find_wrong_volumes(item)]
         if now >= self._next_layer_check:
             started = time.monotonic()
             self._layer_paths = tuple(

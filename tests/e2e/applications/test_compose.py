@@ -73,6 +73,7 @@ def start_project(office: Office, compose: str) -> None:
 
 
 def check_start_without_the_override(office: Office, compose: str) -> None:
+    """Compose 2 passes the anonymous volume of web on, whereas Compose 1 creates an empty one."""
     office.sh("n1", f"cd /opt/my-wiki && {compose} -f docker-compose.yml up -d")
     office.wait_success("n1", f"docker exec {WEB} grep compose_my.wiki /proc/1/cgroup")
     office.wait_success("n1", f"docker inspect -f '{{{{.HostConfig.CgroupParent}}}}' {WEB} | grep compose_my.wiki")
@@ -120,8 +121,7 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         office.sh("n2", "grep -x 1 /sys/fs/cgroup/compose_my.wiki.slice/cgroup.freeze && { ifdown eth0; ifup eth0; }")
         office.wait_redundant("wiki")
         office.wait_success("n2", NO_CONTAINER)
-        if compose == "docker compose":  # Compose 1 would not pass on the volume that only the image declares.
-            check_start_without_the_override(office, compose)
+        check_start_without_the_override(office, compose)
         office.sh("n1", f"docker exec {WEB} sh -c 'echo note >/later'")
         office.wait_success("n1", "hasys diff wiki | grep web:/later")
 

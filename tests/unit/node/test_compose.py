@@ -174,11 +174,28 @@ def test_fence_reaches_a_container_before_it_is_recreated(
     assert not daemon.changes
 
 
-def test_container_that_no_fence_can_reach_is_recreated_at_once(project: Project, daemon: FakeDocker) -> None:
+@pytest.mark.parametrize(
+    ("parent", "volume"),
+    [("custom.slice", VOLUME), ("", "b" * 64)],
+    ids=["beyond the fence", "empty volume"],
+)
+def test_unsafe_container_is_stopped_at_once_and_then_replaced(
+    project: Project, daemon: FakeDocker, monkeypatch: pytest.MonkeyPatch, parent: str, volume: str
+) -> None:
+    monkeypatch.setattr(docker, "inspect", lambda kind, _: [daemon.container] if kind == "container" else [])
     daemon.container["State"] |= {"Status": "running", "Running": True}
-    daemon.container["HostConfig"]["CgroupParent"] = "custom.slice"
-    supervisor.Supervisor(project, CONFIG, 0).step(0)
+    daemon.container["HostConfig"]["CgroupParent"] = parent
+    daemon.container["Mounts"] = [{"Type": "volume", "Name": volume, "Destination": "/db", "RW": True}]
+    watcher = supervisor.Supervisor(replace(project, anonymous_volumes={"web": {"/db": VOLUME}}), CONFIG, 0)
+    watcher.step(0)
+    assert VOLUME in project.override_file.read_text()
+    assert daemon.changes == ["stop"]
+    daemon.container["State"] |= {"Status": "exited", "Running": False}
+    watcher.step(2)
+    watcher.step(6)
     assert daemon.changes == ["stop", "up"]
+    lifecycle.remove_displaced(watcher.project, [Container(daemon.container)])
+    assert ("rm" in daemon.changes) == (volume != VOLUME)
 
 
 @pytest.mark.parametrize("content", ["", "newer"], ids=["empty", "inherited"])
