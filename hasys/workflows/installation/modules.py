@@ -180,6 +180,8 @@ async def plan_install(
         values["device"] = volume.plan.device
     created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
     await preflight.check_cluster_level(cluster, definition, created)
+    if values.get("data") == "disk" and not (is_upgrade or manifest_only):
+        await preflight.check_shared_disk(cluster, values.get("device", ""), created, nodes, READY_TIMEOUT_SECONDS)
     record = {**values, upgrade.OBJECTS_KEY: upgrade.format_object_list(created)}
     text = _render(definition, record, group, nodes, addresses)
     if stored is None:

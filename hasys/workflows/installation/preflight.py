@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import KINDS, ref_of
+from hasys.api.schema.kinds import KINDS, ref_of, unwrap_resource
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -16,6 +16,7 @@ from hasys.modules.definition import Listener, Module, is_condition_met
 from hasys.modules.parameter_types import FALSE_WORDS
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import run_on_node
+from hasys.workflows.protection.node_selection import check_server_requirements
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ _FIND_ADDRESS_SCRIPT = (
     'grep -rnIswF --exclude-dir=.hasys "$@" | grep -vE "^[^:]*:[0-9]+:[[:space:]]*[#;]" | cut -d: -f1,2 | sed -n 1,3p'
 )
 """Prints the file and number of the first matching lines that are not comments. Their text may contain a secret."""
+_HAS_FILE_SYSTEM_SCRIPT = 'case $1:$(blkid -p -s TYPE -o value "$0") in "$1:$1" | ext4:ext[23]) ;; *) exit 1 ;; esac'
 
 
 def config_directories(values: Mapping[str, str]) -> list[str]:
@@ -44,6 +46,32 @@ async def supports_new_features(cluster: Client) -> bool:
     """Return whether every member can replicate directories below /etc and monitor a service at its virtual IP."""
     clusters = (await cluster.list("Cluster")).objects
     return all(obj.cluster.status.level >= cluster_level.ROUTINE_OPERATIONS for obj in clusters)
+
+
+async def check_shared_disk(
+    cluster: Client, device: str, objects: Iterable[pb.Object], nodes: Sequence[str], timeout: int
+) -> None:
+    """Raise :class:`Refused` if a node could not mount the disk.
+
+    A failed installation with a shared disk is not rolled back, so the service would stay down.
+    """
+    specs = (resource.spec for resource in filter(None, map(unwrap_resource, objects)))
+    for spec in (spec for spec in specs if getattr(spec, "device", None) == device):
+        missing = msg(
+            "new_service.shared_disk_missing",
+            "{device} does not exist; connect the shared disk to every server",
+            device=device,
+        )
+        await check_server_requirements(cluster, nodes, {shlex.join(["test", "-b", device]): missing}, timeout)
+        fs_type = getattr(spec, "fs_type", "") or "ext4"
+        unformatted = msg(
+            "module_install.disk_unformatted",
+            "{device} has no {type} file system; the shared disk must already have one, with the service's data",
+            device=device,
+            type=fs_type,
+        )
+        probe = shlex.join(["sh", "-c", _HAS_FILE_SYSTEM_SCRIPT, device, fs_type])
+        await check_server_requirements(cluster, nodes[:1], {probe: unformatted}, timeout)
 
 
 async def check_cluster_level(cluster: Client, definition: Module, objects: Iterable[pb.Object]) -> None:

@@ -397,6 +397,19 @@ def test_upgrade_is_refused_if_its_monitor_would_restart_a_running_service(serve
     assert servers.history == []
 
 
+@pytest.mark.parametrize(
+    ("failing", "code"),
+    [(("n2", "test -b"), "new_service.shared_disk_missing"), (("n1", "blkid"), "module_install.disk_unformatted")],
+)
+def test_unusable_shared_disk_is_refused_before_any_node_is_prepared(
+    servers: Servers, failing: tuple[str, str], code: str
+) -> None:
+    servers.failing, values = failing, {**VALUES, "data": "disk", "device": "/dev/sdb"}
+    cluster, module = cast(Client, servers), builtin_modules()["mariadb"]
+    with pytest.raises(Refused, match=pattern(code)):
+        virtual_time.run(modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_provisional=True))
+
+
 def plan_oracle(servers: Servers, module: Module, *, is_upgrade: bool = False) -> modules.InstallPlan:
     values = {parameter.name: parameter.default for parameter in module.parameters if not parameter.when}
     values |= {"address": "192.0.2.9/24", "data": "disk", "device": "/dev/sdb"}
