@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
 from hasys.node.preparation.blueprint import Database
 from hasys.node.preparation.file_survey import FileSurvey
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -20,13 +19,16 @@ from hasys.util import commands
 _DEBIAN_CLUSTERS = Path("/etc/postgresql")
 
 
-def describe_database(name: str, files: FileSurvey) -> Database:
-    """Return a cluster of this machine, and add its programs and its certificate to ``files``."""
+def describe_database(name: str, files: FileSurvey) -> Database | None:
+    """Return a cluster of this machine, and add its programs and its certificate to ``files``.
+
+    Return None if its settings cannot be read, so that the rest of the group can still be prepared.
+    """
     try:
         cluster = find_cluster(name)
         certificate = query_settings(cluster, ("ssl_cert_file", "ssl_key_file")) if cluster.ssl else {}
-    except (PermanentError, TemporaryError) as error:
-        raise Refused(str(error)) from None
+    except (PermanentError, TemporaryError):
+        return None
     settings = {"port": str(cluster.port)}
     paths = [path for path in certificate.values() if path.startswith("/") and "snakeoil" not in path]
     for path in paths:
@@ -45,7 +47,7 @@ def describe_database(name: str, files: FileSurvey) -> Database:
 def plan_database(
     name: str, database: Database, new_packages: Collection[str]
 ) -> Iterator[tuple[str, Callable[[], None]]]:
-    """Yield the sentence and the action of each step. A cluster that the node had before keeps its settings."""
+    """Yield the sentence and the action of each step. A server that is already installed keeps its settings."""
     creation = msg("preparation.database", "create the empty PostgreSQL cluster {name}", name=name)
     if name.startswith("/"):
         if database.initdb and not any(Path(name).glob("*")):
@@ -69,6 +71,9 @@ def _create(name: str, settings: Mapping[str, str]) -> None:
 
 
 def _configure(name: str, settings: Mapping[str, str]) -> None:
+    """A cluster outlasts the removal of its package, so its file may have the administrator's own values."""
+    file = _DEBIAN_CLUSTERS / name / "postgresql.conf"
+    _run(*setpriv_prefix(file.owner()), "cp", "--backup=numbered", "--preserve=mode", str(file), f"{file}.bak")
     for key, value in settings.items():
         _run("pg_conftool", *name.split("/"), "set", key, value)
 

@@ -76,7 +76,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
     mirrored = _add_paths(files, needs, names, examiner.machine)
     for path in (*differing["file"], *differing["program"], *differing["library"]):
         files.add_exactly(path)
-    databases = {name: describe_database(name, files) for name in needs.databases}
+    databases = {name: database for name in needs.databases if (database := describe_database(name, files))}
     used = {*needs.packages, *_split_keys(found.discovered)["package"]}
     if names["locale"]:
         used.update(name for name in inventory.packages if _LOCALE_PACKAGE.fullmatch(name))
