@@ -172,9 +172,9 @@ def add(
     if has_directory:
         _print_next_steps(new, [group for group in groups if group not in included])
     if included:
-        confirm = partial(confirm_plan, yes=yes)
+        # A prompt would block a script that was started from a terminal.
         cluster_connection.run_with_client(
-            lambda client: include_node(client, name, included, timeout, echo, warn, confirm)
+            lambda client: include_node(client, name, included, timeout, echo, warn, lambda: yes)
         )
 
 

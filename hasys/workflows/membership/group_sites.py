@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_interface
 from typing import TYPE_CHECKING
@@ -21,10 +21,12 @@ from hasys.workflows.membership.group_nodes import (
     add_node,
     derive_virtual_ip,
     list_virtual_ips,
+    load_group,
     node_names,
     query_interfaces,
     update_group,
 )
+from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.protection.manager_protection import find_manager_group
 from hasys.workflows.protection.per_site_virtual_ips import OPTION, VirtualAddress, parse_site_address
 
@@ -47,7 +49,9 @@ class SiteNode:
         return any(ip_interface(own).ip in network for addresses in self.interfaces.values() for own in addresses)
 
 
-async def plan_site(client: Client, group: str, name: str, site: str, site_addresses: Sequence[str]) -> SiteNode:
+async def plan_site(
+    client: Client, group: str, name: str, site: str, site_addresses: Sequence[str], on_warning: ProgressCallback
+) -> SiteNode:
     """Check that the group can gain the node, without changing anything. Raises ``HasysError``."""
     if group == await find_manager_group(client):
         raise Refused(_explain_manual_setup(group, name))
@@ -55,6 +59,27 @@ async def plan_site(client: Client, group: str, name: str, site: str, site_addre
     address = dict(parse_site_address(option, [site]) for option in site_addresses).get(site)
     node = SiteNode(name, site, await query_interfaces(client, name), address)
     await extend_to_site(client, group, node, dry_run=True)
+    _, lacking = _split_addresses(await load_group(client, group), node)
+    check_monitors((obj.monitor for obj in (await client.list("Monitor", group)).objects), name, lacking)
+    if lacking:
+        on_warning(
+            msg(
+                "group_sites.restart",
+                "warning: adding {node} restarts the virtual IP {address}, which can disconnect its clients",
+                node=name,
+                address=", ".join(lacking),
+            )
+        )
+    if unmatched := lacking[1:] if address else lacking:
+        on_warning(
+            msg(
+                "group_sites.unmatched_addresses",
+                "warning: {node} gets no counterpart of {address}; at its site, those clients must use the group's "
+                "other virtual IP",
+                node=name,
+                address=", ".join(unmatched),
+            )
+        )
     if address is not None:
         await check_requirements(client, [name], address_conflict_checks([str(address.ip)]))
     return node
@@ -71,22 +96,46 @@ async def extend_to_site(client: Client, group: str, node: SiteNode, *, dry_run:
 
 def with_site(objects: GroupObjects, node: SiteNode) -> GroupObjects:
     """Edit the objects, and return them together with the site's virtual IP. Raises :class:`Refused`."""
-    group, preferred = objects.group, max(objects.group.spec.nodes, key=lambda entry: entry.priority).name
-    addresses = [vip for vip in list_virtual_ips(objects) if applies_to_node(vip.spec, preferred)]
-    # After a merge, the group also has the addresses of its former parts.
-    addresses.sort(key=lambda vip: vip.metadata.name != f"{objects.name}-ip")
-    usable = [vip for vip in addresses if vip.spec.bgp or node.is_in_network_of(vip.spec.address)]
-    left = [vip for vip in addresses if vip not in usable]
-    lacking = [vip.spec.address for vip in left]
-    _check_portable(GroupObjects(group, [r for r in objects.resources if r not in addresses]), node.name, lacking)
+    group, (shared, lacking) = objects.group, _split_addresses(objects, node)
+    addresses = {vip.spec.address: vip for vip in list_virtual_ips(objects)}
+    usable, left = [addresses[item] for item in shared], [addresses[item] for item in lacking]
+    _check_portable(GroupObjects(group, [r for r in objects.resources if r not in left]), node.name, lacking)
     _check_address(objects.name, node, lacking, is_needed=not usable)
     for vip in left:
         vip.spec.nodes[:] = list(vip.spec.nodes) or node_names(group)
-    add_node(GroupObjects(group, usable), node.name, preferred, node.interfaces, priority=0)
+    add_node(GroupObjects(group, usable), node.name, _preferred_node(group), node.interfaces, priority=0)
     group.spec.nodes[-1].ClearField("takeover")  # By default, only an operator moves a group to a remote site.
     if node.address is None:
         return objects
     return GroupObjects(group, [*objects.resources, _add_address(objects, left[0], node)])
+
+
+def _preferred_node(group: pb.Group) -> str:
+    return max(group.spec.nodes, key=lambda entry: entry.priority).name
+
+
+def _split_addresses(objects: GroupObjects, node: SiteNode) -> tuple[list[str], list[str]]:
+    """Return the addresses of the preferred node that ``node`` can have too, and the others."""
+    vips = [vip for vip in list_virtual_ips(objects) if applies_to_node(vip.spec, _preferred_node(objects.group))]
+    # After a merge, the group also has the addresses of its former parts. Its own comes first.
+    vips.sort(key=lambda vip: vip.metadata.name != f"{objects.name}-ip")
+    shared = [vip.spec.address for vip in vips if vip.spec.bgp or node.is_in_network_of(vip.spec.address)]
+    return shared, [vip.spec.address for vip in vips if vip.spec.address not in shared]
+
+
+def check_monitors(monitors: Iterable[pb.Monitor], node: str, lacking: Sequence[str]) -> None:
+    """Refuse a monitor that would restart or stop the group at the site, because it checks a ``lacking`` address."""
+    for monitor in monitors:
+        spec = monitor.spec
+        if spec.action != spec.Alert and not spec.at_virtual_ip and any(_uses(monitor, item) for item in lacking):
+            raise Refused(
+                msg(
+                    "group_sites.fixed_monitor",
+                    "monitor {name} checks an address that {node} does not have; make it use atVirtualIP: true",
+                    name=monitor.metadata.name,
+                    node=node,
+                )
+            )
 
 
 def _add_address(objects: GroupObjects, original: Resource, node: SiteNode) -> Resource:
@@ -118,10 +167,10 @@ def _check_portable(objects: GroupObjects, node: str, left: Sequence[str]) -> No
             raise Refused(concat(reason, "; ", _explain_manual_setup(objects.name, node)))
 
 
-def _uses(resource: Resource, address: str) -> bool:
-    """Return whether a resource has the address in its settings, as a cloud's or a routing command does."""
+def _uses(member: Resource | pb.Monitor, address: str) -> bool:
+    """Return whether an object has the address in its settings, as a cloud's or a routing command does."""
     pattern = rf"(?<![\w.]){re.escape(address.partition('/')[0])}(?!\w)"
-    return bool(re.search(pattern, str(resource.spec)))
+    return bool(re.search(pattern, str(member.spec)))
 
 
 def _check_address(group: str, node: SiteNode, left: Sequence[str], *, is_needed: bool) -> None:

@@ -202,7 +202,7 @@ async def include_node(
         neighbors = [entry for entry in objects.group.spec.nodes if sites.get(entry.name) == sites[node]]
         if not neighbors:
             await _wait_until_ready(client, node, timeout, on_progress)
-            extended[name] = await group_sites.plan_site(client, name, node, sites[node], site_addresses)
+            extended[name] = await group_sites.plan_site(client, name, node, sites[node], site_addresses, on_warning)
             continue
         group_sites.check_has_addresses(objects, sites[node], site_addresses)
         if node not in node_names(objects.group):

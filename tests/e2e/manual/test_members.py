@@ -141,7 +141,7 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
     servers["n4"].run(f"echo PGTZ=Japan >>{ENVIRONMENT} && mv /etc/postgresql /etc/postgresql.off")
     command = "hasys member replace n1 n4 --address 192.0.2.15"
     run(servers, "n4", join_command(run(servers, "n2", f"{command} --timeout 1s", status=4), "n4"))
-    assert "install postgresql-15" in refusal(servers, "n2", command)
+    assert "install postgresql-15" in refusal(servers, "n2", f"{command} </dev/null")  # Nobody confirms the plan.
     assert "n4" not in servers["n2"].run("hasys get groups -o yaml").output
     servers["n4"].run("systemctl is-active mariadb && mv /etc/postgresql.off /etc/postgresql")
     assert "db may not work on n4" in " ".join(run(servers, "n2", f"{command} --timeout 20s", status=4).split())

@@ -53,7 +53,8 @@ def test_lone_service_is_protected_and_later_features_are_refused_beforehand(lab
         assert has_message(shell("n1", f"! {protect} {words}"), "cluster_level.unsupported")
     assert shell("n1", process) == before
 
-    assert has_message(shell("n1", protect), "protect.redundant")
+    transcript = shell("n1", protect)
+    assert all(has_message(transcript, code) for code in ("jobs.feature", "jobs.heading_left", "protect.redundant"))
     add_note("first")
     for command in ("diff notes --fix", "protect worker --group notes"):
         assert has_message(shell("n1", f"! {client} {command} --yes"), "cluster_level.unsupported")

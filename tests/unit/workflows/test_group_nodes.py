@@ -20,7 +20,7 @@ from hasys.workflows.membership.group_nodes import (
     parse_interfaces,
     remove_node,
 )
-from hasys.workflows.membership.group_sites import SiteNode, with_site
+from hasys.workflows.membership.group_sites import SiteNode, check_monitors, with_site
 from hasys.workflows.membership.node_preparation import plan_preparation
 from tests.support.messages import pattern
 
@@ -195,3 +195,12 @@ def test_site_in_the_same_network_shares_the_address() -> None:
 def test_site_at_which_the_group_could_not_serve_is_refused(resource: Resource, node: SiteNode, code: str) -> None:
     with pytest.raises(Refused, match=pattern(f"group_sites.{code}")):
         with_site(shop(address(pb.Interface(name="eth0")), resource), node)
+
+
+def test_monitor_that_would_restart_the_group_at_the_new_site_is_refused() -> None:
+    monitor = pb.Monitor(spec={"http": {"url": "http://192.0.2.100/"}, "action": "Restart"})
+    check_monitors([monitor], "dr1", ["192.0.2.10/24"])
+    with pytest.raises(Refused, match=pattern("group_sites.fixed_monitor")):
+        check_monitors([monitor], "dr1", ["192.0.2.100/24"])
+    monitor.spec.at_virtual_ip = True
+    check_monitors([monitor], "dr1", ["192.0.2.100/24"])
