@@ -76,13 +76,15 @@ def group_of_placeholder(text: str) -> str:
     return match[1] if (match := _MOVED.search(text)) else ""
 
 
-def _list_files(machine: Machine, directory: str) -> Iterator[str]:
+def _list_files(machine: Machine, directory: str) -> Iterator[tuple[str, str]]:
+    """Yield the name of each file, and the file that its scheduler reads, which may be a stand-in."""
     # Debian's cron and run-parts ignore every name with a dot.
     is_strict = directory.startswith("/etc/cron.") and machine.locate("/etc/debian_version").is_file
-    for name in machine.list_directory(directory):
+    present = machine.list_directory(directory)
+    for name in sorted({name.removeprefix(names.STAND_IN_PREFIX) for name in present}):
         is_ignored = _INACTIVE_FILE.fullmatch(name) or (is_strict and not re.fullmatch(r"[\w-]+", name, re.ASCII))
         if not is_ignored and names.is_file_in(path := f"{directory}/{name}", directory):
-            yield path
+            yield path, names.stand_in_of(path) if names.STAND_IN_PREFIX + name in present else path
 
 
 def _is_trusted(machine: Machine, path: str) -> bool:
@@ -93,22 +95,22 @@ def _is_trusted(machine: Machine, path: str) -> bool:
 
 def _list_cron_lines(machine: Machine) -> Iterator[LocalJob]:
     paths = (path for directory in (names.CRON_DIR, *names.SPOOL_DIRS) for path in _list_files(machine, directory))
-    for path in (names.SYSTEM_CRONTAB, *paths):
+    for path, file in ((names.SYSTEM_CRONTAB, names.SYSTEM_CRONTAB), *paths):
         user = names.crontab_user(path)
-        if not (machine.user(user) if user else _is_trusted(machine, path)):
+        if not (machine.user(user) if user else _is_trusted(machine, file)):
             continue
-        for line in Crontab(machine.read_text(path), user, home_of).jobs:
+        for line in Crontab(machine.read_text(file), user, home_of).jobs:
             command = line.command
             for name, value in line.environment.items():
                 command = value.strip("'\"").join(re.split(rf"\$\{{?{re.escape(name)}\b\}}?", command))
-            yield LocalJob(f"{path}:{line.id}", path, line.group, line.schedule, line.user, command, line=line)
+            yield LocalJob(f"{path}:{line.id}", file, line.group, line.schedule, line.user, command, line=line)
 
 
 def _list_movable_files(machine: Machine) -> Iterator[LocalJob]:
     for directory in names.MOVED_DIRS:
-        for path in _list_files(machine, directory):
-            group = group_of_placeholder(machine.read_text(path))
-            file = names.moved_path(group, path) if group else path
+        for path, visible in _list_files(machine, directory):
+            group = group_of_placeholder(machine.read_text(visible))
+            file = names.moved_path(group, path) if group else visible
             location = machine.locate(file)
             if not (location.is_file or location.is_off_limits):
                 continue

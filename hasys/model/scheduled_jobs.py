@@ -33,6 +33,8 @@ MOVED_DIRS = (*PERIODIC_DIRS, LOGROTATE_DIR)
 """The directories whose files move to a directory of their group."""
 STAMP_PREFIX = "/var/lib/systemd/timers/stamp-"
 GENERATED_PREFIX = "hasys-jobs-"
+STAND_IN_PREFIX = "hasys-gated-"
+CONFFILE_DIR = f"{CONFIG_DIR}/.conffiles"
 JOB_KEY, UNPROTECTED_KEY = "job:", "unprotected-job:"
 """The prefixes of the keys under which the nodes compare the jobs inside and outside a group."""
 MAX_REPORTED_RUNS = 16
@@ -118,6 +120,10 @@ def gate_program(group: str) -> str:
     return f"{CONFIG_DIR}/{group}/gate"
 
 
+def restore_program(group: str) -> str:
+    return f"{CONFIG_DIR}/{group}/restore"
+
+
 def open_link(group: str) -> str:
     """Return the link whose target exists while the group's jobs may run on this machine."""
     return f"{RUN_DIR}/{group}/open"
@@ -125,6 +131,12 @@ def open_link(group: str) -> str:
 
 def moved_path(group: str, path: str) -> str:
     return f"{CONFIG_DIR}/{group}{path.removeprefix('/etc')}"
+
+
+def stand_in_of(path: str) -> str:
+    """Return the file that gets the gate in place of a package's file, whose content must not change."""
+    directory, _, name = path.rpartition("/")
+    return f"{directory}/{STAND_IN_PREFIX}{name}"
 
 
 def periodic_crontab(group: str) -> str:

@@ -16,6 +16,7 @@ from hasys.model.crontab import mask_secrets
 from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import Job, JobPlan, JobScope
 from hasys.model.service_protection import ServiceProfile
+from hasys.resources.scheduled_jobs.conffiles import needs_stand_in
 
 MAX_SUMMARY_CHARS = 100
 
@@ -75,6 +76,10 @@ def find_jobs(
         job = jobs[index]
         if job.line and os.path.islink(root + job.source):
             reason = concat(reason, "; ", msg("jobs.link_replaced", "a copy replaces the symbolic link"))
+        elif not job.group and needs_stand_in(machine, job.source):
+            reason = concat(
+                reason, "; ", msg("jobs.conffile_disabled", "a copy runs, and a new mode disables this file")
+            )
         is_whole = names.is_job_file(job.source) and job.source not in shared
         chosen.append(_describe(job, job.source if is_whole else job.name, reason))
         programs |= find_usage(machine, packages, job).programs

@@ -57,9 +57,11 @@ def install_definitions(files: JobFiles, definitions: list[Definition]) -> None:
         elif job.line:
             _install_lines(files, Definition(name))
         else:
-            files.discard(job.file)
-            files.path(name).unlink()
+            files.quarantine(job.file)
+            Path(files.machine.root + name).unlink()  # Its stand-in, if it has one, then goes too.
+            files.path(job.file).unlink()
     for definition in definitions:
+        files.conffiles.add_stand_in(definition.name)
         if names.is_crontab(definition.name):
             _install_lines(files, definition)
         elif names.is_job_file(definition.name):

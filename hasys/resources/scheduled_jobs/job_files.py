@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import fcntl
+import fnmatch
 import os
-import shutil
 import stat
 import sys
 from collections.abc import Callable, Collection, Iterator
@@ -27,6 +27,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.crontab import DISABLED_PREFIX, CronLine, Crontab
 from hasys.model.preparation import CRON_PLACEHOLDER
 from hasys.resources.scheduled_jobs import templates
+from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.util import systemd
 from hasys.util.files import read_or_empty, replace_file, replace_symlink
 from hasys.util.quarantine import Origin, Quarantine
@@ -52,8 +53,12 @@ class JobFiles:
         self.machine = machine or Machine()
         self._quarantine_dir = quarantine_dir
         self._needs_reload = False
+        self.conffiles = Conffiles(self.machine, self.quarantine)
 
     def path(self, name: str) -> Path:
+        """Return the location of a file, or of its stand-in if it has one."""
+        if names.is_job_file(name) and os.path.lexists(stand_in := self.machine.root + names.stand_in_of(name)):
+            return Path(stand_in)
         return Path(self.machine.root + name)
 
     @property
@@ -102,17 +107,22 @@ class JobFiles:
         return f"{names.CONFIG_DIR}/{self.group}/{timer}.boot"
 
     def _gate(self, selection: Collection[str], *, from_other_groups: bool) -> None:
+        self.conffiles.synchronize()
         jobs = [job for job in self.list_jobs(selection) if job.is_among(selection) and job.is_scheduled]
         jobs = [job for job in jobs if from_other_groups or job.group in ("", self.group)]
         python = os.path.realpath(sys.executable)  # A virtual environment may be closed to other users.
         self.write(names.gate_program(self.group), templates.gate_program(self.group, python), 0o755)
+        self.write(names.restore_program(self.group), templates.restore_program(self.group), 0o755)
         for job in jobs:
+            if not job.group:
+                self.conffiles.add_stand_in(job.source)
             if job.units:
                 self._gate_timer(job.name)
             elif job.group != self.group and job.line:
                 self._edit_line(job, lambda line: line.render(self.group) if line.fits_gate(self.group) else None)
             elif job.group != self.group:
                 self._move_in(job)
+        self.conffiles.synchronize()
         self._update_runners()
         self._reload()
 
@@ -132,16 +142,20 @@ class JobFiles:
             self.quarantine(target)
         self._copy(job.file, target)
         self.write_placeholder(job.name)
-        if job.file != job.name:
+        if job.group:
             self.path(job.file).unlink()
 
     def write_placeholder(self, name: str) -> None:
         mode = 0o644 if names.is_file_in(name, names.LOGROTATE_DIR) else 0o755  # The package's next file inherits it.
         replace_file(self.path(name), templates.placeholder(self.group, name).encode(), mode, policy_label=True)
 
+    def _list_moved(self, directory: str) -> list[Path]:
+        files = self.path(names.moved_path(self.group, directory)).glob("*")
+        return [file for file in files if file.is_symlink() or not file.is_dir()]
+
     def _update_runners(self) -> None:
         """Create or remove the crontab and the timer that run the moved files."""
-        used = [name for name in names.MOVED_DIRS if any(self.path(names.moved_path(self.group, name)).glob("*"))]
+        used = [name for name in names.MOVED_DIRS if self._list_moved(name)]
         self._update_periodic_crontab([name for name in used if name in names.PERIODIC_DIRS])
         timer = names.rotation_timer(self.group)
         service = timer.replace(".timer", ".service")
@@ -152,7 +166,7 @@ class JobFiles:
             self._set_unit_file(f"{UNIT_DIR}/{service}", templates.rotation_service(self.group))
             self._set_unit_file(f"{UNIT_DIR}/{timer}", templates.rotation_timer(self.group))
             self._gate_timer(timer)
-        elif self.path(f"{UNIT_DIR}/{timer}").exists():
+        elif any(self.path(f"{UNIT_DIR}/{unit}").exists() for unit in (timer, service)):
             self.control("stop", "--", timer, check=False)
             self.path(templates.rotation_state(self.group)).unlink(missing_ok=True)
             for file in (drop_in_of(service), drop_in_of(timer), f"{UNIT_DIR}/{service}", f"{UNIT_DIR}/{timer}"):
@@ -179,6 +193,7 @@ class JobFiles:
     # ------------------------------------------------------------ release
     def release(self, selection: Collection[str] | None, *, is_holder: bool) -> None:
         """Remove the gates of some jobs, or of all. The jobs then run on the holder, and are off on other nodes."""
+        self.conffiles.synchronize()
         jobs = [job for job in self.list_own_jobs() if job.source != names.periodic_crontab(self.group)]
         jobs = [job for job in jobs if selection is None or job.is_among(selection)]
         if timers := [job for job in jobs if job.units]:
@@ -190,17 +205,39 @@ class JobFiles:
             elif not job.units:
                 self._move_back(job.name, is_enabled=is_holder)
         if selection is None:
+            self._remove_unfinished_writes()
             self._release_leftovers()
+        self.conffiles.synchronize()
         self._update_runners()
         self._reload()
         if is_holder and timers:
             self.control("start", "--", *(job.name for job in timers), check=False)
         if selection is None:
-            for directory in (self.directory, self.path(f"{names.RUN_DIR}/{self.group}")):
-                with suppress(FileNotFoundError):
-                    shutil.rmtree(directory)
-            with suppress(OSError):  # Another group has jobs.
-                self.directory.parent.rmdir()
+            self._remove_directories()
+
+    def _remove_unfinished_writes(self) -> None:
+        """Remove the temporary files of a process that was killed. logrotate would read them as rules."""
+        directories = (names.CRON_DIR, names.CONFFILE_DIR, *names.MOVED_DIRS, *names.SPOOL_DIRS)
+        patterns = ("/etc/.crontab", f"{UNIT_DIR}/*.d/.{names.DROP_IN_NAME}", f"{UNIT_DIR}/.{names.GENERATED_PREFIX}*")
+        for pattern in (*patterns, *(f"{directory}/.*" for directory in directories)):
+            for file in self.path("/").glob(f"{pattern[1:]}.hasys-new"):
+                file.unlink(missing_ok=True)
+
+    def _remove_directories(self) -> None:
+        """Remove what hasys has made. Any other file stays in place, because a job may still use it."""
+        run_dir = self.path(f"{names.RUN_DIR}/{self.group}")
+        own = ("epoch", "logrotate.conf", "*.timer.boot", ".*.hasys-new", "restore", "gate")
+        for directory, patterns in (
+            (run_dir, ("open", names.SOCKET_NAME, f"{names.RUN_PREFIX}[0-9]*")),
+            (self.directory, own),
+        ):
+            for pattern in patterns:
+                for name in fnmatch.filter(os.listdir(directory) if directory.is_dir() else (), pattern):
+                    (directory / name).unlink(missing_ok=True)
+        moved = (self.path(names.moved_path(self.group, name)) for name in names.MOVED_DIRS)
+        for directory in (run_dir, *moved, self.directory, self.directory.parent):
+            with suppress(OSError):  # It is missing or not empty.
+                directory.rmdir()
 
     def _release_timers(self, jobs: Collection[LocalJob], *, is_holder: bool) -> None:
         timers = [job.name for job in jobs]
@@ -220,7 +257,7 @@ class JobFiles:
             if file.read_text().startswith(templates.header(self.group)):
                 self._set_unit_file(drop_in_of(file.parent.stem), "")
         for directory in names.MOVED_DIRS:
-            for file in list(self.path(names.moved_path(self.group, directory)).glob("*")):
+            for file in self._list_moved(directory):
                 if group_of_placeholder(self.read(name := f"{directory}/{file.name}")) == self.group:
                     self._move_back(name, is_enabled=True)
                 else:
@@ -240,7 +277,10 @@ class JobFiles:
         path = self.path(name)
         if path.is_symlink() and self.machine.locate(name).is_off_limits:
             return ""
-        return read_or_empty(path).decode(errors="surrogateescape")
+        try:
+            return path.read_bytes().decode(errors="surrogateescape")
+        except (FileNotFoundError, NotADirectoryError):  # After any other error, a caller would write an empty file.
+            return ""
 
     def crontab(self, name: str) -> Crontab:
         return Crontab(self.read(name), names.crontab_user(name), home_of)
@@ -271,7 +311,7 @@ class JobFiles:
 
     def _edit_line(self, job: LocalJob, change: Callable[[CronLine], str | None]) -> None:
         def change_own(line: CronLine) -> str | None:
-            is_same = (f"{job.file}:{line.id}", line.group, line.schedule) == (job.name, job.group, job.schedule)
+            is_same = (f"{job.source}:{line.id}", line.group, line.schedule) == (job.name, job.group, job.schedule)
             return change(line) if is_same else None
 
         text, path = self.crontab(job.file).rewrite(change_own), self.path(job.file)

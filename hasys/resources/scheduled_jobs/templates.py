@@ -16,6 +16,69 @@ try:
     sys.exit(gate.recv(1) != b"1")
 except (ConnectionError, FileNotFoundError):
     sys.exit(1)"""
+_RESTORE = r"""
+# After the removal of hasys, this script gives the jobs back to this server. Run it on one server only: the one that
+# has the current data and runs the application. It can be repeated.
+set -eu
+export LC_ALL=C
+units=/etc/systemd/system
+if [ $# != 0 ] || [ "$(id -u)" != 0 ]; then
+    echo "usage: $0 (as root, on the one server that runs the application)" >&2
+    exit 2
+fi
+if ls $units/hasys-*-agent.service >/dev/null 2>&1; then
+    echo "hasys is installed on this server; run 'hasys unprotect $group' instead" >&2
+    exit 1
+fi
+rm -f "/etc/cron.d/hasys-jobs-$group"
+for file in /etc/crontab /etc/cron.d/* /var/spool/cron/* /var/spool/cron/*tabs/*; do
+    if grep -qs "$home/gate" "$file"; then
+        sed -Ei "s,$home/gate *\|\| *exit( 0)? *; *,," "$file"
+        echo "restored $file"
+    fi
+done
+for moved in "$home"/cron.*/* "$home"/logrotate.d/*; do
+    file=/etc${moved#"$home"}
+    stand_in=${file%/*}/hasys-gated-${file##*/}
+    [ ! -e "$stand_in" ] || file=$stand_in
+    if grep -qsxF "# hasys moved this file to $moved" "$file"; then
+        mv "$moved" "$file"
+        echo "restored $file"
+    fi
+done
+for record in "$records"/*:*; do
+    [ -e "$record" ] || continue
+    file=/etc/$(basename "$record" | tr : /)
+    stand_in=${file%/*}/hasys-gated-${file##*/}
+    if grep -qs "${home%/*}/" "$stand_in"; then
+        continue # Another group has it.
+    elif [ "$(cut -d ' ' -f 2 "$record")  $file" = "$(sha256sum "$file" 2>&1)" ] && [ -e "$stand_in" ]; then
+        mv "$stand_in" "$file"
+    elif [ -e "$stand_in" ]; then # The package's file has changed since the copy was made.
+        [ ! -e "$file" ] || chmod --reference="$stand_in" "$file"
+        mv "$stand_in" "$home/${record##*/}.old"
+    fi
+    rm "$record"
+done
+drop_ins=$(grep -ls "for the jobs of group $group\. " $units/*.d/zzz-hasys-jobs.conf) || :
+rm -f "$units/hasys-jobs-$group-logrotate.timer" "$units/hasys-jobs-$group-logrotate.service"
+timers=
+for file in $drop_ins; do
+    unit=$(basename "${file%.d/*}")
+    case $unit in hasys-jobs-*) ;; *.timer)
+        timers="$timers $unit"
+        [ ! -e "$home/$unit.boot" ] || systemctl enable --no-reload "$(systemctl show -p Unit --value "$unit")"
+    esac
+    rm -f "/run/systemd/system/$unit.d/zzzz-hasys-jobs.conf" "$file"
+    rmdir --ignore-fail-on-non-empty "${file%/*}"
+done
+systemctl daemon-reload
+for unit in $timers; do
+    systemctl start "$unit" && echo "restored $unit"
+done
+rm -f "$home/gate" "$home/epoch" "$home/logrotate.conf" "$home"/*.timer.boot "$home/restore"
+rmdir "$home"/cron.* "$home/logrotate.d" "$home" "$records" "${home%/*}" 2>/dev/null || :
+"""
 ALLOW_MANUAL_START = "# Made by hasys: this node is the Active.\n[Unit]\nRefuseManualStart=no\n"
 
 
@@ -31,6 +94,12 @@ def gate_program(group: str, python: str) -> str:
         f"[ -d {names.open_link(group)} ] && exit 0\n[ -S {socket} ] || exit 1\n"
         f"exec {shlex.quote(python)} -I -S -c '{_CLIENT}' {socket}\n"
     )
+
+
+def restore_program(group: str) -> str:
+    """Return a script that releases the jobs. It must work without hasys, and without Python."""
+    variables = f"group={group} home={names.CONFIG_DIR}/{group} records={names.CONFFILE_DIR}"
+    return f"#!/bin/sh\n{header(group)}{variables}{_RESTORE}"
 
 
 def placeholder(group: str, path: str) -> str:

@@ -20,67 +20,13 @@ from hasys.node.protection.job_runs import is_run_of
 from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
-from hasys.resources.scheduled_jobs.job_files import JobFiles
 from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
 from hasys.resources.scheduled_jobs.runs import Activity, name_runs
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.jobs import build_resource
 from hasys.workflows.protection.unprotect import describe_group
+from tests.support.job_server import GATE, SHOP, Server, add_each_kind
 from tests.support.messages import pattern
-
-GATE = "/etc/hasys-jobs/shop/gate || exit 0; "
-SHOP = JobScope(
-    ("nginx.service", "mariadb.service"),
-    ("root", "www-data"),
-    ("/var/www", "/var/lib/mysql", "/etc/letsencrypt"),
-    ("shop",),
-)
-
-
-class Server:
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        self.calls: list[str] = []
-        self.files = self.open("shop")
-        self.write("/etc/debian_version", "12\n")
-        self.install("base-files", {})
-
-    def open(self, group: str) -> JobFiles:
-        machine = Machine(str(self.root))
-        return JobFiles(
-            group, self.root / "quarantine", machine, lambda *words, **_: self.calls.append(" ".join(words))
-        )
-
-    def write(self, name: str, text: str) -> None:
-        path = self.files.path(name)
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(text.encode(errors="surrogateescape"))
-        path.chmod(0o755 if text.startswith("#!") else 0o644)
-
-    def install(self, package: str, files: dict[str, str]) -> None:
-        stanza = f"Package: {package}\nStatus: install ok installed\nArchitecture: all\nVersion: 1\nConffiles:\n"
-        stanza += "".join(f" {name} 0\n" for name in files if name.startswith("/etc/")) + "\n"
-        self.write("/var/lib/dpkg/status", self.files.read("/var/lib/dpkg/status") + stanza)
-        self.write(f"/var/lib/dpkg/info/{package}.list", "".join(f"{name}\n" for name in ("/.", *files)))
-        for name, text in files.items():
-            self.write(name, text)
-
-    def add_timer(self, timer: str = "OnCalendar=daily", service: str = "Requires=mariadb.service") -> None:
-        self.write("/etc/systemd/system/dump.timer", f"[Timer]\n{timer}\n")
-        self.write("/etc/systemd/system/dump.service", f"[Unit]\n{service}\n")
-        self.write("/etc/systemd/system/timers.target.wants/dump.timer", "")
-
-    def find(self, add: tuple[str, ...] = (), skip: tuple[str, ...] = ()) -> JobPlan:
-        return find_jobs(SHOP, add, skip, group="shop", root=str(self.root))
-
-    def snapshot(self) -> dict[Path, tuple[int, bytes]]:
-        return {
-            path: (path.lstat().st_mode, path.read_bytes()) for path in self.root.glob("etc/**/*") if path.is_file()
-        }
-
-    def quarantined(self) -> list[str]:
-        return [entry.origin.path for entry in Quarantine(self.root / "quarantine").entries()]
 
 
 @pytest.fixture
@@ -91,18 +37,6 @@ def n1(tmp_path: Path) -> Server:
 @pytest.fixture
 def n2(tmp_path: Path) -> Server:
     return Server(tmp_path / "n2")
-
-
-def add_each_kind(server: Server) -> None:
-    server.add_timer()
-    server.write(
-        "/etc/crontab", "# \udcb9\udce9\n5 3 * * * root run-parts /etc/cron.daily\n1 2 * * *\troot\tmysqldump x\n"
-    )
-    server.write("/etc/cron.d/shop", "MAILTO=ops\n* * * * * www-data a; b%input\n@reboot www-data c\n")
-    server.write("/etc/cron.daily/shop", "#!/usr/bin/perl\nunlink '/var/www/old';\n")
-    server.write("/etc/logrotate.d/shop", "/var/www/logs/*.log {\n  daily\n}\n")
-    server.write("/srv/deployed", "@daily www-data linked\n")
-    server.files.path("/etc/cron.d/linked").symlink_to("../../srv/deployed")
 
 
 @pytest.mark.parametrize(
@@ -419,3 +353,30 @@ def test_runs_behind_the_gate_are_named(n1: Server) -> None:
     expected = ("dump.timer", f"/etc/cron.d/dump:{line.id}", "/etc/cron.daily/shop", "/etc/cron.daily/then")
     assert name_runs(n1.files.machine, "shop", activity) == expected
     assert line.split_input()[1] == "input\n"
+
+
+def test_release_keeps_the_files_of_the_administrator(n1: Server) -> None:
+    add_each_kind(n1)
+    for name in ("backup.sh", "notes/todo", "cron.daily/lib/common.sh"):
+        n1.write(f"/etc/hasys-jobs/shop/{name}", "mine\n")
+    before = n1.snapshot()
+    n1.files.take(n1.find().names)
+    n1.files.release(None, is_holder=True)
+    assert n1.snapshot() == before
+
+
+def test_crontab_that_cannot_be_read_is_not_replaced(n1: Server, n2: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    add_each_kind(n1)
+    n1.files.take(n1.find().names)
+    n2.write("/etc/crontab", "@daily root own\n")
+    read_bytes = Path.read_bytes
+
+    def fail(path: Path) -> bytes:
+        if path == n2.root / "etc/crontab":
+            raise OSError("bad sector")
+        return read_bytes(path)
+
+    monkeypatch.setattr(Path, "read_bytes", fail)
+    with pytest.raises(OSError, match="bad sector"):
+        install_definitions(n2.files, export_definitions(n1.files))
+    assert (n2.root / "etc/crontab").read_text() == "@daily root own\n"
