@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.interrupts import multi_step
+from hasys.cli.job_warnings import warn_about_gated_jobs
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
 from hasys.model.advised_commands import shell_word
@@ -46,6 +47,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     members = upgrade_restart.find_installed_members(unit_dir, warn)
     if remove:
         upgrade_restart.remove_all_services(unit_dir, members, echo)
+        warn_about_gated_jobs()
         return
     is_shared_witness = service.is_installed(unit_dir)
     if for_level is not None:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 from pathlib import Path
 
 import click
 
 from hasys.cli.commands.install import install
 from hasys.cli.interrupts import multi_step
-from hasys.cli.output_translation import echo, translate, warn
-from hasys.model import scheduled_jobs
+from hasys.cli.job_warnings import warn_about_gated_jobs
+from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
@@ -44,7 +43,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
         )
         next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys docs uninstall'")
     else:
-        _warn_about_jobs(config.path)
+        warn_about_gated_jobs()
         question = msg(
             "cli_uninstall.confirm",
             "{node} will stop, and cluster {cluster} will count it as down. If the other members have no majority, "
@@ -62,18 +61,3 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
         click.confirm(translate(question, err=True), abort=True, err=True)
     ctx.invoke(install, path=config.path, remove=True, unit_dir=unit_dir)
     echo(next_steps)
-
-
-def _warn_about_jobs(config_path: Path) -> None:
-    """Name the jobs that stay off. They cannot be given back here, because another node may run their group."""
-    for gate in sorted(Path(scheduled_jobs.CONFIG_DIR).glob("*/gate")):
-        warn(
-            msg(
-                "jobs.off_after_uninstall",
-                "warning: without hasys, this machine does not run the scheduled jobs of group {group}. If no other "
-                "node keeps the group, first run 'hasys unprotect {group}'. To do that later, start the nodes again, "
-                "this one with:\n  {command}",
-                group=gate.parent.name,
-                command=shlex.join(["hasys", "install", "--config", str(config_path), "--start"]),
-            )
-        )
