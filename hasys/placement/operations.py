@@ -197,6 +197,8 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
     if has_left and op.node in ("", assignment.node):  # Another move has done the work, and must not be reversed.
         builder.start_operation(op, assignment.epoch)
         return ""
+    if has_left:
+        return _describe_other_move(group.name, assignment.node, assignment.cause)
     if group.is_moving:
         return _describe_move_in_progress(group)
     if op.node and op.node == assignment.node:
@@ -276,6 +278,12 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
         _KEEP_PENDING
         if job_waits.wait_for_switchover(builder, op, group) or (not is_lost and _must_defer_stop(builder, [group]))
         else _begin_move(builder, op, target, revoke=is_lost)
+    )
+
+
+def _describe_other_move(group: str, node: str, reason: str) -> str:
+    return msg(
+        "placement.moved_elsewhere", "{group} moved to {node} instead: {reason}", group=group, node=node, reason=reason
     )
 
 
@@ -536,13 +544,7 @@ def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
             op,
             False,
             (
-                msg(
-                    "placement.moved_elsewhere",
-                    "{group} moved to {node} instead: {reason}",
-                    group=op.group,
-                    node=assignment.node,
-                    reason=reason,
-                )
+                _describe_other_move(op.group, assignment.node, reason)
                 if assignment.node
                 else msg(
                     "placement.unassigned_instead",

@@ -188,9 +188,11 @@ def report_job_wait(on_progress: Callable[[str], None]) -> Callable[[pb.Operatio
 async def list_interrupted_jobs(cluster: Client, operation: pb.Operation) -> list[str]:
     """Return the messages about the runs that ended early during an operation, unless no server answers in time."""
     query = api.EventFilter(reasons=["JobInterrupted"], since=operation.status.started)
+    if not operation.spec.group:
+        query.nodes.append(operation.spec.node)
     with contextlib.suppress(HasysError, TimeoutError):
         async with asyncio.timeout(_DIAGNOSIS_TIMEOUT_SECONDS):
-            events = (obj.event for obj in (await cluster.list("Event", events=query)).objects)
+            events = (obj.event for obj in (await cluster.list("Event", operation.spec.group, events=query)).objects)
             return list(dict.fromkeys(get_prose(event, "message") for event in events if event.reason in query.reasons))
     return []
 

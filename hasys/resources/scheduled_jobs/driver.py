@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import sys
@@ -29,6 +30,8 @@ from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.util.files import replace_symlink
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
 
 OPEN_DELAY_SECONDS = 5.0
 """A node whose clock is behind by less than this cannot repeat a run that the previous Active has just started."""
@@ -116,10 +119,14 @@ class ScheduledJobsDriver(Driver):
 
     async def _update_runs(self) -> None:
         """Name the runs. Those that a fence has killed together with the gate stay listed."""
-        activity = runs.read_activity(self._group)
-        if activity is not None and activity != self._activity:
-            running = await to_thread.run_sync(runs.name_runs, Machine(), self._group, activity, abandon_on_cancel=True)
-            self._activity, self._running = activity, running[: names.MAX_REPORTED_RUNS]
+        try:
+            activity = runs.read_activity(self._group)
+            if activity is not None and activity != self._activity:
+                find = partial(runs.name_runs, Machine(), self._group, activity)
+                running = await to_thread.run_sync(find, abandon_on_cancel=True)
+                self._activity, self._running = activity, running[: names.MAX_REPORTED_RUNS]
+        except Exception:  # A file of any content must neither fail the resource nor keep it from stopping.
+            log.exception("%s: cannot list the running jobs", self._group)
 
     def _report_interruptions(self) -> None:
         for job in self._running:

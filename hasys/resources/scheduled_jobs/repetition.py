@@ -46,6 +46,7 @@ def start_run(machine: Machine, group: str, name: str, *, dry_run: bool) -> str:
         "--property=EnvironmentFile=-/etc/environment",
         "--property=KillMode=process",  # Under cron, a job may continue in the background.
         "--collect",
+        *(f"--setenv={key}={value}" for key, value in os.environ.items() if key == "PYTHONPATH"),
     )
     program = (sys.executable, "-P", "-m", __name__, group, job.name)
     commands.run(("systemd-run", *options, "--", *program), timeout=systemd.TIMEOUT_SECONDS)
@@ -81,6 +82,7 @@ def _execute(job: LocalJob) -> None:
         variables = {key: re.sub(r"""^(["'])(.*)\1$""", r"\2", value) for key, value in line.environment.items()}
     account = pwd.getpwnam(job.user)
     environment = {**os.environ, "SHELL": "/bin/sh", "HOME": account.pw_dir, "LOGNAME": job.user, "USER": job.user}
+    environment.pop("PYTHONPATH", None)
     environment.update(variables)
     with memory_file(os.fsencode(text)) as file:
         os.dup2(file.fileno(), 0)

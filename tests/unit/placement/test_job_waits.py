@@ -82,6 +82,7 @@ def test_waiting_switchover_does_not_reverse_another_move(cluster: Cluster) -> N
     waiting = cluster.begin_wait(SWITCHOVER)
     cluster.change(assignment=Assignment("n2", 4))
     assert cluster.decide(waiting).operations["op"].epoch == 4
+    assert cluster.decide(replace(waiting, node="dr1")).operations["op"].state is OperationState.FAILED
     assert cluster.record.assignment.node == "n2"
 
 
