@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection, Iterable, MutableSequence, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, MutableSequence, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -80,11 +80,29 @@ async def hold_jobs(cluster: Client, group: str, source: str, plan: JobPlan) -> 
 
 async def wait_for_runs(cluster: Client, group: str, source: str, plan: JobPlan, on_progress: ProgressCallback) -> None:
     """Let the runs in progress end before their services stop, for a limited time."""
-    if not plan.taken:
-        return
+    if plan.taken:
+        await _wait(lambda: call_step(cluster, source, schedule_steps.list_running(group, [*plan.names])), on_progress)
+
+
+async def wait_for_gated_runs(cluster: Client, groups: Collection[str], on_progress: ProgressCallback) -> None:
+    """Like :func:`wait_for_runs`, for the jobs that these groups already have."""
+
+    async def list_running() -> list[str]:
+        running: list[str] = []
+        for resource in [obj.scheduled_jobs for group in groups for obj in await _list_objects(cluster, group)]:
+            if resource.status.running_jobs:
+                status = (await cluster.get("Group", resource.metadata.group)).group.status
+                if status.phase == "Running" and status.assignment.epoch == resource.status.epoch:
+                    running += resource.status.running_jobs
+        return running
+
+    await _wait(list_running, on_progress)
+
+
+async def _wait(list_running: Callable[[], Awaitable[list[str]]], on_progress: ProgressCallback) -> None:
     running: list[str] = []
     async for _ in Attempts(RUN_WAIT_SECONDS, POLL_SECONDS):
-        previous, running = running, await call_step(cluster, source, schedule_steps.list_running(group, [*plan.names]))
+        previous, running = running, await list_running()
         if not running:
             return
         if running != previous:

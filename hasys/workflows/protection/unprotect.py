@@ -31,7 +31,7 @@ from hasys.workflows.node_calls import (
 )
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.protection.jobs import GATING_STEPS
+from hasys.workflows.protection.jobs import GATING_STEPS, wait_for_gated_runs
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_gone
@@ -103,6 +103,7 @@ async def unprotect_group(
     if plan.undo is not None:
         return await _undo_installation(cluster, plan.undo, on_progress)
     handback = plan.handback
+    await wait_for_gated_runs(cluster, [name], on_progress)
     async with _track(cluster, name):
         await wait_for_abandoned_steps(cluster, (*handback.units, *GATING_STEPS), timeout)
         if group := await rollback.find_group(cluster, name):

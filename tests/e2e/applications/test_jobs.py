@@ -52,6 +52,9 @@ _DEFINITIONS = (
 _GATE = "/etc/hasys-jobs/nginx/gate"
 _HAS_RUNS = "[ $(pgrep -cfx 'sleep 700[123]') -ge 3 ] && ! ps -o cgroup:200= -C sleep | grep session-"
 _HAS_NO_RUNS = "! pgrep -fx 'sleep 700[123]'"
+_END_RUNS_WHEN_AWAITED = (
+    'for i in `seq 200`; do grep -qs "running jobs" /run/unprotect && kill `pgrep -fx "sleep 700[123]"`; sleep 1; done'
+)
 _EACH_MINUTE = ("cron", "hourly", "dump", "plain")
 
 
@@ -102,7 +105,11 @@ def test_jobs_follow_the_group_and_return(images: Images) -> None:
         office.sh("n1", "hasys switchover nginx --job-wait 0s --yes")
         wait_for(office, "n1", "systemctl is-active hasys-jobs-nginx-logrotate.timer")
         wait_for(office, "n1", "[ $(wc -l </var/log/jobs/relative) = 2 ]", 10)
-        office.sh("n1", "hasys unprotect nginx --yes")
+        office["n1"].run("systemctl start --no-block long.service")
+        wait_for(office, "n1", "hasys status nginx -o json | grep 'running now: [^;]*long.timer'")
+        office["n1"].run(f"systemd-run sh -c '{_END_RUNS_WHEN_AWAITED}'")
+        office.sh("n1", "set -o pipefail; hasys unprotect nginx --yes 2>&1 | tee /run/unprotect")
+        office.sh("n1", "grep 'waiting for running jobs' /run/unprotect && ! grep 'still run,' /run/unprotect")
         for job in _EACH_MINUTE:
             assert set(Counter(runs(office, "n1", job) + runs(office, "n2", job)).values()) == {1}, job
         assert office["n1"].run(_DEFINITIONS).output == before

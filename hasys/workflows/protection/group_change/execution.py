@@ -23,6 +23,7 @@ from hasys.workflows.protection.group_change.transition import (
     fetch_objects,
     find_groups_elsewhere,
 )
+from hasys.workflows.protection.jobs import wait_for_gated_runs
 from hasys.workflows.tracking import find_interrupted, track_command, wait_for_abandoned_steps
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ async def gather_groups(cluster: Client, change: GroupChange, timeout: float, on
     """Move the groups to the holder, and return whether any had to move. Only an in-sync replica is accepted."""
     names = find_groups_elsewhere(change, await fetch_objects(cluster, layouts.group_names(change.before)))
     for name in names:
+        await wait_for_gated_runs(cluster, [name], on_progress)
         on_progress(msg("group_change.moving", "moving group {group} to {node}", group=name, node=change.holder))
         move = pb.OperationSpec(type=pb.OperationSpec.Switchover, group=name, node=change.holder)
         await run_operation_or_raise(cluster, move, timeout)
@@ -79,6 +81,8 @@ async def gather_groups(cluster: Client, change: GroupChange, timeout: float, on
 
 async def execute_change(cluster: Client, change: GroupChange, timeout: float, on_progress: ProgressCallback) -> None:
     """Change the groups, which run on the holder. After a failure, restore them and raise :class:`Refused`."""
+    if layouts.needs_restart(change.before, change.after):
+        await wait_for_gated_runs(cluster, layouts.group_names(change.before), on_progress)
     objects = await fetch_objects(cluster, layouts.group_names(change.before))
     stored = layouts.layout_of(objects.values())
     changed = sorted(ref for ref in stored | change.before if stored.get(ref) != change.before.get(ref))
