@@ -235,7 +235,8 @@ class ViewBuilder:
     def _pending_operations(self, now: float) -> tuple[model.Operation, ...]:
         """Return the unfinished operations, oldest first, each with the time at which this leader first saw it due."""
         operations = sorted(self._unfinished.values(), key=lambda op: op.metadata.created.ToNanoseconds())
-        names = {op.metadata.name for op in operations}
+        # The time limits of a move begin anew after its wait for scheduled jobs.
+        names = {op.metadata.name for op in operations if not op.status.job_wait_until}
         self._operation_since = {name: since for name, since in self._operation_since.items() if name in names}
         wall = time.time()
         scheduled = {

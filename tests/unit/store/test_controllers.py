@@ -98,6 +98,18 @@ async def test_switchover_assignment_and_operation_start_are_written_atomically(
 
 
 @pytest.mark.anyio
+async def test_wait_for_jobs_does_not_use_up_the_time_of_the_move() -> None:
+    async with running_controllers() as env:
+        views = cluster_view.ViewBuilder("n1", env.machine, env.engine, env.leases)
+        move = pb.Operation(metadata=pb.Metadata(name="move"), spec=pb.OperationSpec(type=pb.OperationSpec.Switchover))
+        views._unfinished["move"], starts = move, []
+        for now, state, until in ((1, "Pending", 0), (2, "Pending", 1), (600, "Running", 0), (601, "Running", 0)):
+            move.status.state, move.status.job_wait_until = state, until
+            starts.append(views._pending_operations(now)[0].since)
+        assert starts == [1, 2, 600, 600]
+
+
+@pytest.mark.anyio
 async def test_refused_operation_fails_with_reason() -> None:
     async with running_controllers() as env:
         await env.apply_group()
