@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -210,3 +211,21 @@ async def test_agent_restarts_group_itself_when_worker_dies_without_leader(tmp_p
         worker.died.set()
         assert await settled_actions(agent) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
     assert states[states.index("serving") :] == ["serving", "failed", "serving"]
+
+
+async def test_freeze_waits_for_the_report_of_a_replica_that_the_store_already_calls_in_sync(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    supervisor = make_supervisor(monkeypatch, control_protocol.State(control_protocol.Role.RECEIVING))
+    supervisor._context.cache.groups["web"] = pb.Group(status={"directories": {"members": {NODE: "a"}}})
+    monkeypatch.setattr(supervisor._freezer, "freeze", lambda _, age: nullcontext(age))
+
+    async def report() -> None:
+        notes: Any = SimpleNamespace(joining=False)
+        supervisor.state = control_protocol.State(control_protocol.Role.RECEIVING, notes=notes)
+        supervisor._notify_and_report_status()
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(report)
+        async with supervisor.freeze_replica() as age:
+            assert age == 0

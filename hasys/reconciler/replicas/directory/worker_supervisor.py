@@ -12,7 +12,7 @@ import math
 import os
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import anyio
@@ -461,11 +461,21 @@ class WorkerSupervisor:
                 raise Refused(msg("agent_directory.group_moved", "the group moved during the comparison"))
         return verification.result()
 
-    def freeze_replica(self) -> AbstractAsyncContextManager[float]:
-        """Return a context that freezes the replica. See :meth:`ReplicaFreezer.freeze`.
+    def _is_state_outdated(self) -> bool:
+        """Return whether the store has the end of a sync, which the worker mentions only in its next report."""
+        group, notes = self._context.cache.groups.get(self.group), self.state.notes if self.state else None
+        is_in_sync = group is not None and self._context.local.node in group.status.directories.members
+        return is_in_sync and (notes is None or bool(notes.joining))
+
+    @asynccontextmanager
+    async def freeze_replica(self) -> AsyncIterator[float]:
+        """Freeze the replica. See :meth:`ReplicaFreezer.freeze`.
 
         Raises ``Refused`` unless the replica is a consistent secondary.
         """
+        with anyio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
+            while self._is_state_outdated():
+                await self._change_event.wait()
         state, connection, node = self.state, self._connection, self._context.local.node
         group = self._context.cache.groups.get(self.group)
         if connection is None or state is None or state.notes is None or state.role != Role.RECEIVING:
@@ -487,7 +497,8 @@ class WorkerSupervisor:
                 )
             )
         age = 0.0 if is_in_sync else max(0.0, time.time() - state.notes.until / 1e9)
-        return self._freezer.freeze(connection, age)
+        async with self._freezer.freeze(connection, age) as frozen_age:
+            yield frozen_age
 
     @staticmethod
     def is_serving(path: str) -> bool:
