@@ -23,7 +23,7 @@ def test_difference_is_shown_before_a_move_and_can_be_accepted(page: Page, clust
     try:
         cluster.wait(lambda status: group_of(status, "shop").get("onlyDifferences"), 60, "the difference")
         visit(page, "/clusters/demo/groups/shop")
-        row = page.get_by_role("region", name="Differences from the Active").get_by_role("listitem")
+        row = page.get_by_role("region", name="Differences from the Active").get_by_role("listitem").first
         expect(row).to_contain_text([f"n2: Breaking{KEY}bind-address 127.0.0.1 on n2, 0.0.0.0 on n1"])
 
         page.get_by_role("button", name="Switch over").click()
