@@ -33,7 +33,9 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
   const task = useJoinTask(cluster, name, server)
   const steps = useSteps(cluster, name, task)
   const hasJoined = steps[0]?.isDone
-  const isComplete = steps.every((step) => step.isDone)
+  const [taskId] = useUrlParam('task')
+  // Some steps are known only from the task, which loads again after each repetition.
+  const isComplete = (!taskId || task !== undefined) && steps.every((step) => step.isDone)
   const hasFailed = task !== undefined && isFinished(task) && task.state !== 'Succeeded'
   const isActive = task?.state === 'Running' || task?.state === 'Succeeded'
   const command = hasJoined ? '' : task?.joinCommand
