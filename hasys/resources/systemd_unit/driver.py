@@ -109,6 +109,7 @@ class SystemdService(Service):
         ]
         self._triggers: Sequence[UnitStatus] = ()
         self._dependencies = dependencies.DependencyWatch(systemctl, spec.unit)
+        self._has_started_dependents = False
         self._risks = ""
         """The risks that the last event reported."""
         self._needs_reload = False
@@ -224,7 +225,6 @@ class SystemdService(Service):
         if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
-        await dependencies.start_dependents(self._systemctl, status, self.paths.instance.epoch)
 
     async def wait_for_dependencies(self, names: Sequence[str]) -> None:
         await self._dependencies.wait_for_return(names)
@@ -320,6 +320,7 @@ class SystemdService(Service):
     # ------------------------------------------------------------------------------------------------ monitoring
 
     async def wait_for_exit(self) -> ServiceExit:
+        self._has_started_dependents = False
         self._set_start_link(self._systemctl.agent_sentinel)
         try:
             while True:
@@ -374,6 +375,9 @@ class SystemdService(Service):
                 may_be_intended=status["Result"] not in CRASH_RESULTS,
                 stopped_with=await self._dependencies.find_stopped(status),
             )
+        if status.is_active and not self._has_started_dependents:  # An earlier agent may have begun the start.
+            await dependencies.start_dependents(self._systemctl, status, self.paths.instance.epoch)
+            self._has_started_dependents = True
         try:
             await self._reconcile_unit(status)
         except (PermanentError, TemporaryError) as e:  # The unit still serves, so report and retry.

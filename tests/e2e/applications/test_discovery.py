@@ -74,9 +74,7 @@ def check_dependents_return(office: Office) -> None:
         units = " && ".join(f"systemctl is-active {name}" for name in ("mariadb", "mailer", "indexer", "exporter"))
         office.wait_success("n2", f"test ! -e /proc/{pid} && {units}")
         office.wait_success("n2", "hasys get group shop -o yaml | grep 'phase: Running'")
-    assert "restarting together with mariadb.service" in " ".join(
-        office.sh("n2", "hasys events --reason ResourceRestarted | cat").output.split()
-    )
+    assert "restarting together with mariadb.service" in n2.run("hasys events --reason ResourceRestarted").output
 
 
 def states(office: Office, node: str, units: list[str] = UNITS) -> list[str]:

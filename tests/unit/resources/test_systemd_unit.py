@@ -534,7 +534,8 @@ async def test_stop_with_a_dependency_is_a_failure_unless_another_driver_counts_
         tasks.cancel_scope.cancel()
 
 
-async def test_restart_brings_back_the_dependents_that_have_no_driver(tmp_path: Path) -> None:
+@pytest.mark.parametrize("agent_dies", [False, True])
+async def test_restart_brings_back_the_dependents_that_have_no_driver(tmp_path: Path, agent_dies: bool) -> None:
     async with running(tmp_path) as harness:
         harness.systemd.properties["RequiredBy"] = "worker.service off.service proxy.service"
         harness.systemd.add_unit("proxy.service", is_resource=False, BoundBy="cache.service")
@@ -543,6 +544,11 @@ async def test_restart_brings_back_the_dependents_that_have_no_driver(tmp_path: 
         harness.systemd.add_unit("exporter.service", is_resource=False)
         harness.systemd.add_unit("off.service", is_resource=False, ActiveState="inactive")
     await harness.driver.stop(force=False)
+    if agent_dies:
+        harness.systemd.hanging_starts = 1
+        with anyio.move_on_after(10):
+            await harness.create_driver().run()
+        harness.systemd.set_unit_state("active", "running")
     with anyio.move_on_after(10):
         await harness.create_driver().run()
     assert harness.systemd.log[-1] == "start --no-block --job-mode=ignore-requirements -- proxy.service cache.service"
