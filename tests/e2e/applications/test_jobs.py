@@ -43,7 +43,7 @@ crontab - <<'END'
 END
 printf '#!/bin/sh\ncd /var/www && /usr/local/bin/note hourly\n' >/etc/cron.hourly/site; chmod +x /etc/cron.hourly/site
 sed -i 's/^17 /* /' /etc/crontab
-echo line >/var/www/site.log; printf '/var/www/site.log {\n size 1\n}\n' >/etc/logrotate.d/site
+echo line >/var/www/html/site.log; printf '/var/www/html/site.log {\n size 1\n}\n' >/etc/logrotate.d/site
 """
 _DEFINITIONS = (
     "crontab -l; cat /etc/{cron.d,cron.hourly,logrotate.d}/*; systemctl cat dump.timer dump.service; "
@@ -96,7 +96,9 @@ def test_jobs_follow_the_group_and_return(images: Images) -> None:
         assert "sesame" not in output
         office.sh("n1", f"{_HAS_NO_RUNS} && ! systemctl is-active dump.timer && ! {_GATE}")
         wait_for(office, "n2", f"{_HAS_RUNS} && cd /var/log/jobs && ls {' '.join(_EACH_MINUTE)} relative /run/own-job")
-        office.sh("n2", "systemctl start hasys-jobs-nginx-logrotate.service relative.service && ls /var/www/site.log.1")
+        office.sh(
+            "n2", "systemctl start hasys-jobs-nginx-logrotate.service relative.service && ls /var/www/html/site.log.1"
+        )
         office.sh(
             "n2", "hasys status nginx; hasys get jobs; hasys diff nginx; crontab -l; hasys events | grep JobInterrupted"
         )
@@ -128,7 +130,7 @@ def test_fence_ends_the_runs_and_a_boot_starts_none(images: Images) -> None:
         wait_for(office, "n1", f"{_HAS_RUNS} && test -e /var/log/jobs/weekly")
 
         wait_for(office, "n2", "hasys status nginx -o json | grep 'running now: [^;]*long.timer'")
-        count = "hasys events -o json | grep -c 'hasys retry nginx long.timer'"
+        count = "hasys events --limit 1000 -o json | grep -c 'hasys retry nginx long.timer'"
         reports = int(office["n2"].run(count, check=False).output)
         office["n1"].run("ip link set eth0 down")
         wait_for(office, "n2", _GATE, 120)
