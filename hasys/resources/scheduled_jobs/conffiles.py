@@ -54,11 +54,13 @@ class Conffiles:
             self._synchronize(name)
             raise
 
-    def synchronize(self) -> None:
+    def synchronize(self, *, forget_missing: bool = False) -> None:
         """Pass on edits and upgrades, and remove the stand-ins that have lost their gate."""
         records = self._path(names.CONFFILE_DIR)
         for record in sorted(records.glob("[!.]*:*")):
-            self._synchronize(f"/etc/{record.name.replace(':', '/')}")
+            self._synchronize(name := f"/etc/{record.name.replace(':', '/')}")
+            if forget_missing and not os.path.lexists(self._path(name)):
+                record.unlink()
         with suppress(OSError):
             records.rmdir()
 
@@ -74,7 +76,8 @@ class Conffiles:
             self._quarantine(copy)
             self._path(copy).unlink(missing_ok=True)
             stand_in.unlink(missing_ok=True)
-        elif path.is_symlink() or not os.path.lexists(self._path(copy)):
+            return  # The record stays, because a file that was only moved away returns with its disabling mode.
+        if path.is_symlink() or not os.path.lexists(self._path(copy)):
             self._quarantine(copy)
             stand_in.unlink(missing_ok=True)
             if not path.is_symlink():

@@ -119,6 +119,7 @@ class ScheduledJobsDriver(Driver):
 
     async def _update_runs(self) -> None:
         """Name the runs. Those that a fence has killed together with the gate stay listed."""
+        activity = None
         try:
             activity = runs.read_activity(self._group)
             if activity is not None and activity != self._activity:
@@ -127,6 +128,7 @@ class ScheduledJobsDriver(Driver):
                 self._activity, self._running = activity, running[: names.MAX_REPORTED_RUNS]
         except Exception:  # A file of any content must neither fail the resource nor keep it from stopping.
             log.exception("%s: cannot list the running jobs", self._group)
+            self._activity, self._running = activity or self._activity, ()
 
     def _report_interruptions(self) -> None:
         for job in self._running:

@@ -207,7 +207,7 @@ class JobFiles:
         if selection is None:
             self._remove_unfinished_writes()
             self._release_leftovers()
-        self.conffiles.synchronize()
+        self.conffiles.synchronize(forget_missing=selection is None)
         self._update_runners()
         self._reload()
         if is_holder and timers:

@@ -57,6 +57,8 @@ for record in "$records"/*:*; do
     elif [ -e "$stand_in" ]; then # The package's file has changed since the copy was made.
         [ ! -e "$file" ] || chmod --reference="$stand_in" "$file"
         mv "$stand_in" "$home/${record##*/}.old"
+    elif [ -e "$file" ]; then
+        chmod "$(cut -d ' ' -f 1 "$record")" "$file"
     fi
     rm "$record"
 done

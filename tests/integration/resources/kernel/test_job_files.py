@@ -22,6 +22,7 @@ PACKAGED = {
     "/etc/cron.daily/poller": "#!/bin/sh\necho v1\n",
     "/etc/logrotate.d/poller": "/var/www/v1.log {\n}\n",
 }
+pytestmark = pytest.mark.lab
 needs_dpkg = pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
 
 
@@ -40,6 +41,7 @@ def install(server: Server, version: int, *options: str) -> None:
     tree.write(
         "/DEBIAN/control", f"Package: poller\nVersion: {version}\nArchitecture: all\nMaintainer: x\nDescription: x\n"
     )
+    (tree.root / "DEBIAN").chmod(0o755)
     subprocess.run(["dpkg-deb", "--build", tree.root], check=True)
     (server.root / "var/lib/dpkg/updates").mkdir(exist_ok=True)
     dpkg(server, *options, "--install", f"{tree.root}.deb")
@@ -82,6 +84,18 @@ def test_purge_of_the_package_ends_its_jobs(active: Server) -> None:
     dpkg(active, "--purge", "poller")
     active.files.maintain(PACKAGED)
     assert active.files.list_jobs() == []
+
+
+@needs_dpkg
+@pytest.mark.parametrize("name", PACKAGED)
+def test_file_that_was_moved_away_runs_again_when_it_returns(active: Server, name: str) -> None:
+    before, conffile = export_definitions(active.files), Path(f"{active.root}{name}")
+    paused = conffile.rename(active.root / "paused")
+    active.files.maintain(PACKAGED)
+    assert name not in {job.source for job in active.files.list_jobs()}
+    paused.rename(conffile)
+    active.files.maintain(PACKAGED)
+    assert export_definitions(active.files) == before
 
 
 @needs_dpkg
@@ -144,7 +158,6 @@ def check_failure(root: Path, is_release: bool, attempt: Callable[[Callable[[], 
     return has_succeeded
 
 
-@pytest.mark.lab
 @pytest.mark.parametrize("is_release", [False, True])
 def test_full_disk_loses_no_job(small_disk: Path, is_release: bool) -> None:
     free_pages = iter(range(64))
