@@ -61,15 +61,6 @@ async def plan_site(
     await extend_to_site(client, group, node, dry_run=True)
     _, lacking = _split_addresses(await load_group(client, group), node)
     check_monitors((obj.monitor for obj in (await client.list("Monitor", group)).objects), name, lacking)
-    if lacking:
-        on_warning(
-            msg(
-                "group_sites.restart",
-                "warning: adding {node} restarts the virtual IP {address}, which can disconnect its clients",
-                node=name,
-                address=", ".join(lacking),
-            )
-        )
     if unmatched := lacking[1:] if address else lacking:
         on_warning(
             msg(
