@@ -204,7 +204,20 @@ def test_new_machines_get_the_software_in_a_cluster_with_a_witness(site: Site, t
     site.lab.power_off("n1")
     successor = site.boot("n3")
     site.wait_serving()
-    flows.replace_server(tab, "en", "n1", "n1", _addresses(successor), _run_on(successor), ADMINISTRATOR)
+    replace = ("member", "replace", "n1", "n1", "--address", ",".join(_addresses(successor)), "--timeout", "1s")
+    script = 'env -u HASYS_CONTEXT "$@"; test $? = 4'
+    ((_, join),) = JOIN_COMMAND_PATTERN.findall(
+        site.lab.machines["n2"].run("sh", "-c", script, "sh", *hasys_command(), *replace, timeout=90)
+    )
+    hasys(successor, *join.split())
+    until(lambda: "Drained" in site.hasys("status"), 60, "the late machine to be drained", every=1)
+    tab.goto(tab.url.rstrip("/") + "/clusters/shop")
+    click(tab, "en", "servers.continue")
+    expect(tab.get_by_text(page_text("en", "servers.resumeIntro", node="n1"))).to_be_visible()
+    expect(tab.get_by_label(page_text("en", "servers.install"))).to_be_checked()
+    tab.get_by_label("Type n1 to confirm").fill("n1")
+    click(tab, "en", "servers.replace")
+    wait_for(tab, "en", tab.get_by_text(page_text("en", "servers.joined", node="n1")), ADMINISTRATOR)
     site.hasys("switchover", "shop", "--to", "n1")
     successor.run("systemctl", "is-active", "worker")
 

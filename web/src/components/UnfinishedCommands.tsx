@@ -1,5 +1,8 @@
-import { Alert } from '@mantine/core'
+import { Alert, Button } from '@mantine/core'
+import { Link } from 'wouter'
 import { useI18n } from '../i18n/format'
+import { replaceNodePath } from '../pages/servers/paths'
+import { getReplacedNode } from '../state/servers'
 import type { Cluster } from '../state/snapshot'
 import { ShellCommand } from './ShellCommand'
 
@@ -14,6 +17,16 @@ export default function UnfinishedCommands({ cluster, group }: { cluster: Cluste
         <p>{ownGroup ? t('cluster.unfinishedRemedy') : t('cluster.unfinishedRemedyOnHost', { host })}</p>
         <ShellCommand text={remedy} />
         <p className="small">{t('cluster.unfinishedCancel', { name })}</p>
+        {getReplacedNode({ name }) && (
+          <Button
+            component={Link}
+            mt="xs"
+            size="xs"
+            href={replaceNodePath(cluster.id, getReplacedNode({ name }))}
+          >
+            {t('servers.continue')}
+          </Button>
+        )}
       </Alert>
     ))
 }

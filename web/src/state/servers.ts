@@ -82,3 +82,8 @@ export function suggestPatchCommand(systems: string[]): string {
 export function formatRollingCommand({ command }: RollingView): string {
   return command[0] === 'sh' && command[1] === '-c' ? (command[2] ?? '') : command.join(' ')
 }
+
+/** Return the node that an unfinished command replaces under its own name, or an empty string. */
+export function getReplacedNode({ name }: { name: string }): string {
+  return name.match(/^unfinished-replace\.(.+)/)?.[1] ?? ''
+}

@@ -46,7 +46,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
     cluster.id,
     Boolean(hasJoined && isUnconfirmed && cluster.nodes.get(name)?.role !== 'Witness'),
   )
-  const start = useStartJoin(cluster.id)
+  const start = useStartJoin(cluster.id, hasJoined)
   const repeat = useMutation({
     async mutationFn(options: string[]) {
       if (task && !isFinished(task))
@@ -135,7 +135,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
         )}
       </div>
       {task?.output && !offersPreparation && (
-        <details open={!hasJoined && hasOnlyOutput(task)}>
+        <details open={hasJoined ? task.state === 'Running' : hasOnlyOutput(task)}>
           <summary className="quiet small">{t('servers.output', { node: task.node })}</summary>
           <Output text={task.output} />
         </details>

@@ -5,7 +5,7 @@ import { Panel } from '../../components/Panel'
 import type { NodeView } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
 import { useCanPrepare } from '../../state/clusterLevel'
-import { getGroupViews, isNodeRunning } from '../../state/servers'
+import { getGroupViews, getReplacedNode, isNodeRunning } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { useAdminServer } from './hooks'
 import { formatAddresses, isMachineComplete, type Machine, MachineFields } from './MachineFields'
@@ -30,19 +30,28 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
   const isPeer = Boolean(cluster.view?.policy) && old.role === 'Voter'
   // Without a majority, the state of a node is only the last one that was recorded.
   const isRunning = Boolean(cluster.view?.quorum) && isNodeRunning(old)
+  // The running machine is then the new one, which has joined but is not prepared.
+  const isResumed =
+    isRunning &&
+    Boolean(
+      cluster.view?.unfinishedCommands.some(
+        (record) => record.interrupted && getReplacedNode(record) === old.name,
+      ),
+    )
+  const handsOver = isRunning && !isPeer && !isResumed
   const [machine, setMachine] = useState<Machine>(
-    isRunning && !isPeer ? { name: '', addresses: [] } : { name: old.name, addresses: old.addresses },
+    handsOver ? { name: '', addresses: [] } : { name: old.name, addresses: old.addresses },
   )
   const [acceptsLoss, setAcceptsLoss] = useState(false)
   const [confirmation, setConfirmation] = useState('')
   const [installs, setInstalls] = useState(true)
   const server = useAdminServer(cluster, old.name)
-  const start = useStartJoin(cluster.id)
+  const start = useStartJoin(cluster.id, isResumed)
   const groups = getGroupViews(cluster)
   const hasGroups = isPeer || groups.some((group) => old.name in group.nodes)
   const canPrepare = useCanPrepare(cluster.id) && hasGroups
   const mayLoseData = isPeer && !isRunning && groups.some((group) => group.heldBy !== server)
-  const mustStopFirst = isRunning && machine.name === old.name && !start.isPending
+  const mustStopFirst = isRunning && !isResumed && machine.name === old.name && !start.isPending
   const isComplete = isMachineComplete(cluster, machine, old.name) && confirmation.trim() === old.name
   const submit = () =>
     start.mutate({
@@ -65,20 +74,20 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
           submit()
         }}
       >
-        <p>{t('servers.replaceIntro', { node: old.name })}</p>
+        <p>{t(isResumed ? 'servers.resumeIntro' : 'servers.replaceIntro', { node: old.name })}</p>
         <MachineFields
           cluster={cluster}
           machine={machine}
           onChange={setMachine}
           replaced={old.name}
           nameHint={t(isPeer ? 'servers.sameName' : 'servers.replaceNameHint', { node: old.name })}
-          isNameFixed={isPeer}
+          isNameFixed={isPeer || isResumed}
           isBusy={start.isPending}
         />
         {canPrepare && !isPeer && <PreparationChoice checked={installs} onChange={setInstalls} />}
         <Bullets
           items={[
-            t(isRunning && !isPeer ? 'servers.handsOver' : 'servers.staysOff', { node: old.name }),
+            !isResumed && t(handsOver ? 'servers.handsOver' : 'servers.staysOff', { node: old.name }),
             canPrepare ? isPeer && t('servers.installEffects') : hasGroups && t('servers.needsSoftware'),
             hasGroups && t('servers.prepares'),
           ]}

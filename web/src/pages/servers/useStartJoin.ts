@@ -11,14 +11,18 @@ import { joinPath } from './paths'
 const MAX_POLLS = 40
 
 /** Start a task that issues a join token, and open its progress. A refusal leaves the form as it is. */
-export function useStartJoin(cluster: string) {
+export function useStartJoin(cluster: string, hasJoined = false) {
   const [, navigate] = useLocation()
   return useMutation({
     async mutationFn(spec: TaskSpec): Promise<Task> {
       let task = await submitTask(cluster, spec)
       for (
         let poll = 0;
-        poll < MAX_POLLS && task.state === 'Running' && !task.joinCommand && !hasOnlyOutput(task);
+        !hasJoined &&
+        poll < MAX_POLLS &&
+        task.state === 'Running' &&
+        !task.joinCommand &&
+        !hasOnlyOutput(task);
         poll++
       ) {
         await new Promise((resolve) => setTimeout(resolve, POLL_MS / 2))
