@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.linked_units import get_linked_units
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
@@ -246,11 +247,17 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
     """Wait briefly until the group would survive the loss of its node. Return why it would not, or ""."""
     async for _ in Attempts(REDUNDANCY_TIMEOUT_SECONDS, POLL_SECONDS):
         view = (await cluster.status(group)).groups[0]
-        if view.redundant:
+        if view.redundant and not _awaits_comparison((await cluster.get("Group", group)).group):
             return ""
         if view.only_differences and not await has_job_differences(cluster, group):
             break
-    return get_prose(view, "alone") or get_prose(view, "reason") or view.phase
+    return "" if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
+
+
+def _awaits_comparison(group: pb.Group) -> bool:
+    """Return whether the group lacks a linked unit that the comparison of its nodes has yet to report."""
+    is_reported = any(item.key.startswith("service:") for item in group.status.comparison.differences)
+    return not is_reported and not set(get_linked_units(group)) <= set(group.spec.local_units)
 
 
 async def take_over_on(cluster: Client, node: str, group: str) -> None:

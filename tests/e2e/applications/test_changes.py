@@ -82,7 +82,7 @@ def test_groups_on_different_nodes_become_one_application(images: Images) -> Non
         output = office.sh("n1", f"hasys protect nginx --group shop --address {VIP} --yes").output
         advice = "hasys protect php8.2-fpm.service --group shop"
         assert "hasys protect mariadb.service php8.2-fpm.service --group shop" in output
-        assert not has_message(output, "proof.plan_drill")
+        assert has_message(output, "proof.plan_none")
         assert not has_message(output, "protect.redundant")
         office.sh("n1", f"hasys protect mariadb --group db --address {SECOND_ADDRESS} --yes")
         office.wait_success("n1", f"hasys diff shop -o json | grep -F '{advice}'")
