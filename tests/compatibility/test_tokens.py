@@ -14,7 +14,7 @@ import pytest
 from hasys.api.client.caller_certificate_identity import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
-from hasys.api.schema.unfinished_commands import GROUP_CHANGE
+from hasys.api.schema.unfinished_commands import GROUP_CHANGE, REPLACEMENT
 from hasys.cli.lazy_group import _exit
 from hasys.comparison.job_inventory import group_of_placeholder
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
@@ -47,6 +47,7 @@ from hasys.resources.scheduled_jobs.driver import GATE_MODULE
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore, upgrade
+from hasys.workflows.protection import proof
 
 
 @pytest.mark.parametrize(
@@ -151,6 +152,8 @@ def test_drop_in_names_its_group_in_the_form_that_its_removal_recognizes() -> No
 
 def test_stored_names_of_unfinished_commands_are_still_recognized() -> None:
     assert GROUP_CHANGE == "hasys protect --group"
+    assert REPLACEMENT == "hasys member replace"
+    assert proof._REASON == "proof of protection"
     assert restore._REASON == "hasys postgresql restore"
     assert upgrade._ROLLBACK_COMMAND == "hasys postgresql upgrade --rollback"
 
