@@ -42,6 +42,8 @@ _ENGINES = (
 _MAILBOX_PORTS = frozenset((110, 143, 993, 995))
 _DATABASE_HOST = re.compile(r"(db|database|sql)[\W_]{0,3}(host|server)", re.IGNORECASE)
 _HOST_SETTING = re.compile(r"\b(host|hostname|server)\b['\"\]]*\s*[=:,]", re.IGNORECASE)
+_TLS_SETTING = re.compile(r"tls|ssl|cert|\.pem\b", re.IGNORECASE)
+_PATH = re.compile(r"/[\w./@+-]+")
 _PORT_SETTING = re.compile(r"port\W{1,8}(\d{1,5})\b", re.IGNORECASE)
 
 
@@ -233,6 +235,10 @@ def _find_sharing(client: Service, server: Service) -> Iterator[Link]:
             server=server.unit,
         )
         yield Link(*pair, reason, kind=LinkKind.SHARING)
+    for location, line in client.settings if is_mail_transfer_agent(client.unit) else ():
+        # A list server writes the tables by which its mail is routed. A shared certificate routes nothing.
+        if not _TLS_SETTING.search(line) and any(is_within(path, server.directories) for path in _PATH.findall(line)):
+            yield Link(*pair, _describe_setting(*pair, location), kind=LinkKind.SHARING)
     shared = [path for path in client.directories if is_within(path, server.directories)]
     shared += set(client.targets) & set(server.targets)
     if shared and not any(map(is_mail_transfer_agent, pair)):

@@ -176,6 +176,20 @@ def test_mail_server_belongs_to_an_application_only_with_mailboxes() -> None:
     assert graph(web, service("dovecot", public=143), *others).list_applications() == [["web", "dovecot", "postfix"]]
 
 
+@pytest.mark.parametrize(
+    ("setting", "units"),
+    [
+        ("transport_maps = hash:/var/lib/lists/data/lmtp", ["lists", "postfix"]),
+        ("LISTS_HOME=/var/lib/lists", ["lists", "postfix"]),
+        ("transport_maps = hash:/var/lib/lists-old/lmtp", ["lists"]),
+        ("smtpd_tls_cert_file = /var/lib/lists/host.pem", ["lists"]),
+    ],
+)
+def test_mail_server_belongs_to_the_application_whose_tables_it_reads(setting: str, units: list[str]) -> None:
+    lists = service("lists", public=80, directories=["/var/lib/lists"])
+    assert graph(lists, service("postfix", setting, public=25)).list_applications() == [units]
+
+
 def test_units_that_use_each_other_start_in_systemds_order_or_with_the_front_last() -> None:
     web, app = service("web", "localhost:8000", public=80), service("app", "localhost:80", local=8000)
     assert find(app, web).names == ["app", "web"]
