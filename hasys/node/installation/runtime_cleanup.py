@@ -7,17 +7,21 @@ configured one of them on this machine by hand.
 from __future__ import annotations
 
 import shutil
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.directories.storage import uninstall_cleanup
 from hasys.guard.address_filter_ruleset import table_name
+from hasys.guard.fence_plan_entries import AnyAddress, CgroupEntry, FuseEntry, PlanEntry
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.output_filter import qualified_names
-from hasys.guard.state_file import StateFile, StateFileCorrupt
+from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.linux import cgroup
+from hasys.linux.netlink import RouteNetlink
 from hasys.reconciler.network.connection_hold_filter import hold_table_name
+from hasys.util import systemd
+from hasys.util.files import read_or_empty
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import wait_until
 
@@ -27,6 +31,54 @@ _WORKERS_CGROUP = f"{_REPLICAS_CGROUP}/*/directories"
 _CHECKS_CGROUP = f"{_REPLICAS_CGROUP}/*/*.checks"
 _KILL_TIMEOUT_SECONDS = 5.0
 """Time to wait for the workers of replicated directories to exit."""
+
+
+def clean_up_after_removal(config: NodeConfig) -> None:
+    """Like :func:`clean_up`, but also give up the groups that have stopped, and let their services start again.
+
+    A node without a majority cannot hand its groups over, so its guard still lists them.
+    """
+    with suppress(StateFileCorrupt):
+        _forget_stopped_groups(config)
+    if clean_up(config):
+        _remove_service_drop_ins(config)
+
+
+def _forget_stopped_groups(config: NodeConfig) -> None:
+    state, root = StateFile(config.run_dir).load(), cgroup.mount_point()
+    if not (state.plans or state.overrides) or root is None or _is_running(config):
+        return
+    entries = [entry for plan in state.plans.values() for entry in plan.entries]
+    if _has_non_replica_processes(cgroup.node_path(root, config.instance)) or not all(map(_is_idle, entries)):
+        return
+    if addresses := {entry.address for entry in entries if isinstance(entry, AnyAddress)}:
+        with closing(RouteNetlink()) as kernel:  # Without the filter, they would answer.
+            kernel.delete_addresses([entry for entry in kernel.addresses() if entry.address in addresses])
+    StateFile(config.run_dir).save(PersistentState())
+
+
+def _is_idle(entry: PlanEntry) -> bool:
+    """Return whether an entry needs no guard. Only a guard can release a disk or wait for a stop command."""
+    if isinstance(entry, CgroupEntry):
+        return Path(entry.path).match(_WORKERS_CGROUP) or not cgroup.is_populated(entry.path)
+    return isinstance(entry, AnyAddress | FuseEntry)
+
+
+def _remove_service_drop_ins(config: NodeConfig) -> None:
+    """Remove the drop-ins that make a start depend on this node's agent, and that turn ``Restart=`` off."""
+    # Every command that installs a node imports this module, and the drivers are slow to load.
+    from hasys.resources.systemd_unit.driver import remove_drop_in
+    from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
+
+    mark = f"\nBefore=hasys-{config.instance}.service\n".encode()
+    if files := [file for file in systemd.RUNTIME_DIR.glob(f"*.d/{DROP_IN_NAME}") if mark in read_or_empty(file)]:
+        for file in files:
+            remove_drop_in(file.parent)
+        systemd.reload()
+
+
+def _is_running(config: NodeConfig) -> bool:
+    return any(RoleLock(config.run_dir, role).is_held() for role in ("store", "guard", "agent"))
 
 
 def clean_up(config: NodeConfig) -> bool:
@@ -40,8 +92,12 @@ def clean_up(config: NodeConfig) -> bool:
         state = StateFile(config.run_dir).load()
     except StateFileCorrupt:
         return False
-    is_running = any(RoleLock(config.run_dir, role).is_held() for role in ("store", "guard", "agent"))
-    if is_running or state.plans or state.overrides or (node_cgroup and _has_non_replica_processes(node_cgroup)):
+    if (
+        _is_running(config)
+        or state.plans
+        or state.overrides
+        or (node_cgroup and _has_non_replica_processes(node_cgroup))
+    ):
         return False
     if node_cgroup:
         _kill_workers(node_cgroup)

@@ -136,7 +136,7 @@ def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: 
         )
         return
     if systemd.is_running():
-        runtime_cleanup.clean_up(config)
+        runtime_cleanup.clean_up_after_removal(config)
 
 
 def remove_units(config: NodeConfig, on_progress: ProgressCallback, unit_dir: Path) -> bool:

@@ -153,9 +153,9 @@ def test_fence_ends_the_runs_and_a_boot_starts_none(images: Images) -> None:
         assert restore in office.sh("n1", "apt-get -y purge hasys").output
         office.sh("n1", f"{restore} && ! ls /etc/hasys-jobs && rm /var/log/jobs/*")
         assert office["n1"].run(_DEFINITIONS).output == before
-        # The script restores only the jobs, so the services that require nginx may fail.
-        wait_for(office, "n1", "cd /var/log/jobs && ls cron hourly")
-        office.sh("n1", "systemctl is-active dump.timer && systemctl is-active plain.timer")
+        office.sh("n1", "! pgrep -f 'hasys[.]directories' && ! grep /var/www /proc/mounts")
+        office.sh("n1", "systemctl start nginx")
+        wait_for(office, "n1", f"cd /var/log/jobs && ls {' '.join(_EACH_MINUTE)}")
 
 
 _SITE = Software(

@@ -9,9 +9,12 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.guard.fence_plan_entries import CgroupEntry, FuseEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.node.installation import runtime_cleanup
+from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME, render_drop_in
+from hasys.util import systemd
 from hasys.util.role_lock import RoleLock
 
 
@@ -56,3 +59,25 @@ def test_nothing_is_removed_while_group_or_guard_may_be_active(
     assert not runtime_cleanup.clean_up(config)
     assert nft_commands == []
     assert config.run_dir.exists()
+
+
+@pytest.mark.parametrize("blocker", ["", "a process", "a disk", "the guard"])
+def test_removal_frees_the_service_of_a_group_that_stopped_without_a_handover(
+    removed_node: tuple[NodeConfig, list[str]], blocker: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config, units, service = removed_node[0], tmp_path / "units", tmp_path / "cgroup/web.service"
+    monkeypatch.setattr(systemd, "RUNTIME_DIR", units)
+    monkeypatch.setattr(systemd, "reload", lambda: None)
+    for name, instance in (("web", config.instance), ("mail", "other-n1")):
+        text = render_drop_in(name, "link", f"hasys-{instance}.service", ())
+        systemd.write_drop_in(units / f"{name}.service.d" / DROP_IN_NAME, text)
+    service.mkdir()
+    (service / "cgroup.events").write_text(f"populated {int(blocker == 'a process')}\n")
+    data = MountEntry("/dev/sdz", "/srv/web", "data") if blocker == "a disk" else FuseEntry("/srv/web", "data")
+    plan = Plan("web", 1, 1, (CgroupEntry(str(service), "unit"), data))
+    StateFile(config.run_dir).save(PersistentState().with_plan(plan))
+    if blocker == "the guard":
+        RoleLock(config.run_dir, "guard").acquire()
+    runtime_cleanup.clean_up_after_removal(config)
+    assert config.run_dir.exists() == (units / "web.service.d").exists() == bool(blocker)
+    assert (units / "mail.service.d").exists()

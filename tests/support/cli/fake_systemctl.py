@@ -16,7 +16,7 @@ class FakeSystemctl:
         monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
         monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", directory)
         monkeypatch.setattr(
-            "hasys.node.installation.runtime_cleanup.clean_up", lambda config: True
+            "hasys.node.installation.runtime_cleanup.clean_up_after_removal", lambda config: None
         )  # Spare the host that runs the tests.
         self.fail_on("never")
 
