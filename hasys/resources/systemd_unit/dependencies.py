@@ -19,6 +19,7 @@ from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import START_QUERY_TIMEOUT_SECONDS, Systemctl
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
+from hasys.util.waiting import Attempts
 
 log = logging.getLogger(__name__)
 
@@ -81,14 +82,17 @@ class DependencyWatch:
 
     async def wait_for_return(self, names: Sequence[str]) -> None:
         """Wait until the units are up, or have stayed down. An earlier start would cancel their stop jobs."""
-        deadline = anyio.current_time() + RETURN_SECONDS
-        while anyio.current_time() < deadline:
-            with suppress(TemporaryError):
-                if not (down := [other for other in await self._systemctl.show(*names) if not _is_up(other)]):
-                    return
-                if any(other.is_active_or_pending for other in down):
-                    deadline = anyio.current_time() + RETURN_SECONDS
+        while await self._wait_for_transition(names):  # noqa: ASYNC110  # systemd sends no event.
             await anyio.sleep(POLL_SECONDS)
+
+    async def _wait_for_transition(self, names: Sequence[str]) -> bool:
+        """Return True once one of the units is starting or stopping, and False if all are up or stay down."""
+        async for _ in Attempts(RETURN_SECONDS, POLL_SECONDS):
+            with suppress(TemporaryError):
+                down = [other for other in await self._systemctl.show(*names) if not _is_up(other)]
+                if not down or any(other.is_active_or_pending for other in down):
+                    return bool(down)
+        return False
 
 
 async def record_dependents(systemctl: Systemctl, status: UnitStatus, epoch: int) -> None:
