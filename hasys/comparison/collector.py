@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import socket
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -80,6 +81,9 @@ class Collector:
         self._coverages: dict[str, Coverage] = {}
         """The coverage of each group by its UID."""
         self._watch = WriteWatch(machine.root)
+        self._configurations: list[tuple[Collection[str], int]] = []
+        """The paths of each running group's replicated configuration, and the hash of its text."""
+        self._checks = itertools.count()
 
     def close(self) -> None:
         """Stop watching writes until the next collection."""
@@ -87,7 +91,15 @@ class Collector:
 
     def has_changed(self) -> bool:
         """Return whether a file or a setting that the last collection read has changed, or new data was found."""
-        return self._receive_writes() or self._machine.has_changed()
+        return self._receive_writes() or self._machine.has_changed() or self._has_configuration_changed()
+
+    def _has_configuration_changed(self) -> bool:
+        """Reading replicated configuration takes a process, so the groups take turns, one in every second check."""
+        turn, is_skipped = divmod(next(self._checks), 2)
+        if is_skipped or not self._configurations:
+            return False
+        paths, digest = self._configurations[turn % len(self._configurations)]
+        return hash(self._read_managed_configuration(paths)) != digest
 
     def _receive_writes(self) -> bool:
         files, has_lost = self._watch.take()
@@ -98,7 +110,7 @@ class Collector:
 
     def collect(self, requests: Mapping[str, GroupRequest], digest_key: bytes) -> dict[str, GroupResult]:
         """Return the facts of each group. Raise ``OSError`` if ``rpm`` fails."""
-        machine = self._machine
+        machine, self._configurations = self._machine, []
         machine.begin_pass({path for request in requests.values() for path in request.requirements.managed_paths})
         host = socket.gethostname()
         identities = {*self._identities, host, host.partition(".")[0], machine.read_text("/etc/machine-id").strip()}
@@ -135,7 +147,9 @@ class Collector:
         if pids := processes.find_processes(self._machine, discovery.cgroups):
             findings.usage = processes.inspect_processes(self._machine, pids)
             if discovery.managed_configuration:
-                findings.references = self._read_managed_configuration(discovery.managed_configuration)
+                text = self._read_managed_configuration(discovery.managed_configuration)
+                self._configurations.append((tuple(discovery.managed_configuration), hash(text)))
+                findings.references = References.of(significant_lines(text))
         discovery.add_usage(findings.usage)
         discovery.add_references(findings.references)
         coverage = self._coverages[request.state.uid] if request.state else None
@@ -171,8 +185,8 @@ class Collector:
             discovery.keys |= dict.fromkeys((*(f"image:{name}" for name in report.images), *settings, *defects), True)
         return defects
 
-    def _read_managed_configuration(self, paths: Collection[str]) -> References:
-        """Return what replicated configuration mentions, such as certificates that lie outside of it.
+    def _read_managed_configuration(self, paths: Collection[str]) -> str:
+        """Return the text of replicated configuration, which can mention data and certificates outside the group.
 
         A child process reads the files, because whoever holds one open can hang or be killed when the group stops.
         """
@@ -191,4 +205,4 @@ class Collector:
             output = commands.run(
                 command, timeout=timeout, check=False, environment=commands.MINIMAL_ENVIRONMENT
             ).stdout_bytes
-        return References.of(significant_lines(output[:MAX_TEXT_BYTES].decode("latin-1")))
+        return output[:MAX_TEXT_BYTES].decode("latin-1")

@@ -244,6 +244,13 @@ def test_certificate_that_replicated_configuration_mentions_is_compared(n1: Node
     assert compare(n1, n2, run_process(n1)) == {"file:/etc/ssl/app.crt": "missing on n2"}
 
 
+def test_change_of_replicated_configuration_is_noticed_within_two_checks(n1: Node) -> None:
+    n1.collect(run_process(n1))
+    assert not any(n1.collector.has_changed() for _ in range(4))
+    n1.write("/etc/app/conf.d/wiki.conf", "root /data/wiki;\n")
+    assert any(n1.collector.has_changed() for _ in range(2))
+
+
 def test_libraries_of_a_real_program_are_resolved(tmp_path: Path) -> None:
     here, empty = Machine(), Machine(str(tmp_path))
     shutil.copy(sys.executable, tmp_path / "program")
