@@ -161,6 +161,17 @@ def test_newly_named_directory_is_reported_until_the_standby_has_its_files(pair:
     assert pair.compare() == {}
 
 
+def test_directory_that_was_named_just_before_a_move_is_reported_as_left_behind(pair: Pair) -> None:
+    pair.compare()
+    pair.write_on_both("/etc/app/conf.d/wiki.conf", "root /data/wiki;\n")
+    pair.n1.write("/data/wiki/index.html", "wiki")
+    (pair.n2.root / "data/wiki").mkdir(parents=True)
+    pair.group.status.assignment.node = "n2"
+    pair.compare()
+    messages = {item.key: item.message for item in differences.evaluate(pair.group)}
+    assert has_message(messages["data:/data/wiki"], "difference.left_behind")
+
+
 def test_directory_that_was_filled_on_each_node_raises_no_alarm_after_an_upgrade(pair: Pair) -> None:
     pair.write_on_both("/etc/app/conf.d/wiki.conf", "root /data/wiki;\n")
     for server in pair.servers:
