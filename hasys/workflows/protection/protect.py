@@ -18,6 +18,7 @@ from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
+from hasys.model.coverage_advice import describe_outside_service
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.scheduled_jobs import JobPlan
@@ -246,18 +247,22 @@ def _initial_state(profile: ServiceProfile, group: str) -> Handback:
 async def wait_for_redundancy(cluster: Client, group: str) -> str:
     """Wait briefly until the group would survive the loss of its node. Return why it would not, or ""."""
     async for _ in Attempts(REDUNDANCY_TIMEOUT_SECONDS, POLL_SECONDS):
+        # The status is read last, so that it reflects every comparison that the group shows.
+        unreported = _describe_unreported_link((await cluster.get("Group", group)).group)
         view = (await cluster.status(group)).groups[0]
-        if view.redundant and not _awaits_comparison((await cluster.get("Group", group)).group):
+        if view.redundant and not unreported:
             return ""
         if view.only_differences and not await has_job_differences(cluster, group):
             break
-    return "" if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
+    return unreported if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
 
 
-def _awaits_comparison(group: pb.Group) -> bool:
-    """Return whether the group lacks a linked unit that the comparison of its nodes has yet to report."""
-    is_reported = any(item.key.startswith("service:") for item in group.status.comparison.differences)
-    return not is_reported and not set(get_linked_units(group)) <= set(group.spec.local_units)
+def _describe_unreported_link(group: pb.Group) -> str:
+    """Describe a linked unit that the group lacks and the comparison of its nodes has yet to report, or return ""."""
+    missing = set(get_linked_units(group)).difference(group.spec.local_units)
+    if not missing or any(item.key.startswith("service:") for item in group.status.comparison.differences):
+        return ""
+    return describe_outside_service(group.metadata.name, min(missing), group.status.assignment.node, "")
 
 
 async def take_over_on(cluster: Client, node: str, group: str) -> None:

@@ -18,3 +18,26 @@ async def test_group_with_a_linked_unit_waits_for_its_comparison(skipped: list[s
     metadata = {"labels": {"linked-units": "php.service"}}
     cluster.get.return_value = pb.Object(group={"metadata": metadata, "spec": {"local_units": skipped}})
     assert await wait_for_redundancy(cluster, "shop") == expected
+
+
+async def test_comparison_that_arrives_between_two_reads_is_not_missed() -> None:
+    cluster = AsyncMock()
+    before = {"metadata": {"labels": {"linked-units": "php.service"}}}
+    after = before | {"status": {"comparison": {"differences": [{"key": "service:php.service"}]}}}
+
+    def is_first_read() -> bool:
+        return cluster.get.await_count + cluster.status.await_count == 1
+
+    cluster.get.side_effect = lambda *_: pb.Object(group=before if is_first_read() else after)
+    cluster.status.side_effect = lambda _: AsyncMock(
+        groups=[api.GroupView(redundant=is_first_read(), alone="uses php")]
+    )
+    assert await wait_for_redundancy(cluster, "shop") == "uses php"
+
+
+async def test_linked_unit_is_named_if_no_comparison_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.workflows.protection.protect.REDUNDANCY_TIMEOUT_SECONDS", 0)
+    cluster = AsyncMock()
+    cluster.get.return_value = pb.Object(group={"metadata": {"labels": {"linked-units": "php.service"}}})
+    cluster.status.return_value.groups = [api.GroupView(redundant=True)]
+    assert "php.service" in await wait_for_redundancy(cluster, "shop")
