@@ -14,7 +14,9 @@ pytestmark = pytest.mark.anyio
 @pytest.mark.parametrize(("skipped", "expected"), [([], "uses php"), (["php.service"], "")])
 async def test_group_with_a_linked_unit_waits_for_its_comparison(skipped: list[str], expected: str) -> None:
     cluster, views = AsyncMock(), iter([api.GroupView(redundant=True)])
-    cluster.status.side_effect = lambda _: AsyncMock(groups=[next(views, api.GroupView(alone="uses php"))])
+    cluster.status.side_effect = lambda _: AsyncMock(
+        groups=[next(views, api.GroupView(alone="uses php", only_differences=True))]
+    )
     metadata = {"labels": {"linked-units": "php.service"}}
     cluster.get.return_value = pb.Object(group={"metadata": metadata, "spec": {"local_units": skipped}})
     assert await wait_for_redundancy(cluster, "shop") == expected
@@ -30,7 +32,7 @@ async def test_comparison_that_arrives_between_two_reads_is_not_missed() -> None
 
     cluster.get.side_effect = lambda *_: pb.Object(group=before if is_first_read() else after)
     cluster.status.side_effect = lambda _: AsyncMock(
-        groups=[api.GroupView(redundant=is_first_read(), alone="uses php")]
+        groups=[api.GroupView(redundant=is_first_read(), alone="uses php", only_differences=True)]
     )
     assert await wait_for_redundancy(cluster, "shop") == "uses php"
 
