@@ -17,9 +17,9 @@ def warn_about_gated_jobs() -> None:
             warn(
                 msg(
                     "jobs.off_after_removal",
-                    "warning: without hasys, this machine does not run the scheduled jobs of group {group}. If it has "
-                    "the current data and no other node keeps the group, turn them on after the removal with:\n"
-                    "  {command}",
+                    "warning: without hasys, this machine does not run the scheduled jobs of group {group}. If it "
+                    "has the current data and no other node keeps the group, run 'hasys unprotect {group}' before "
+                    "the removal, or turn the jobs on afterwards with:\n  {command}",
                     group=group,
                     command=names.restore_program(group),
                 )
