@@ -5,9 +5,9 @@ import shlex
 import pytest
 
 from hasys.lab import booted
-from tests.e2e.resources.test_protect import PROGRAM, UNIT
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.instrumented import Lab
+from tests.support.lab.notes import PROGRAM, UNIT
 from tests.support.lab.old_version import NEW_ENVIRONMENT, UpgradableCluster, hasys, install_old_version
 from tests.support.messages import has_message
 
