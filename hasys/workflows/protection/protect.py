@@ -18,7 +18,6 @@ from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
-from hasys.model.coverage_advice import describe_outside_service
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.scheduled_jobs import JobPlan
@@ -259,10 +258,11 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
 
 def _describe_unreported_link(group: pb.Group) -> str:
     """Describe a linked unit that the group lacks and the comparison of its nodes has yet to report, or return ""."""
-    missing = set(get_linked_units(group)).difference(group.spec.local_units)
-    if not missing or any(item.key.startswith("service:") for item in group.status.comparison.differences):
+    reported = (item.key.removeprefix("service:") for item in group.status.comparison.differences)
+    missing = set(get_linked_units(group)).difference(group.spec.local_units, reported)
+    if not missing or group.spec.placement.with_group:  # The units of a group that it follows are never reported.
         return ""
-    return describe_outside_service(group.metadata.name, min(missing), group.status.assignment.node, "")
+    return msg("protect.unreported_link", "it is linked to {unit}, which is not in the group", unit=min(missing))
 
 
 async def take_over_on(cluster: Client, node: str, group: str) -> None:

@@ -42,4 +42,8 @@ async def test_linked_unit_is_named_if_no_comparison_arrives(monkeypatch: pytest
     cluster = AsyncMock()
     cluster.get.return_value = pb.Object(group={"metadata": {"labels": {"linked-units": "php.service"}}})
     cluster.status.return_value.groups = [api.GroupView(redundant=True)]
+    group = cluster.get.return_value.group
+    group.status.comparison.differences.add(key="service:cache.service")
     assert "php.service" in await wait_for_redundancy(cluster, "shop")
+    group.spec.placement.with_group = "php"
+    assert await wait_for_redundancy(cluster, "shop") == ""
