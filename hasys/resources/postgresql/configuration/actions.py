@@ -158,7 +158,9 @@ async def _write_checked_values(context: ReplicaContext, changes: Mapping[str, s
             raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
     if error := await _find_slot_conflict(context, local_files.effective_lines(file_set, node_text)):
         raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
-    if await sharing.read_files() is not snapshot:
+    # A new snapshot is no edit: another task may have taken it, or hasys may have rewritten its own lines.
+    latest = await sharing.read_files()
+    if (latest.file_set, latest.node_text) != (snapshot.file_set, snapshot.node_text):
         raise Refused(msg("postgresql_config.concurrent", "the configuration has just been changed; try again"))
     await context.cluster.threads.run(settings.replace_user_text, path, text)
 

@@ -101,3 +101,20 @@ async def test_settings_with_which_the_primary_could_not_load_its_slots_are_refu
         await primary.query("select pg_drop_replication_slot('feed')")
         await actions.restart(context, None, wait_for_limits=False)
         assert await primary.query_value("show wal_level") == "replica"
+
+
+async def test_only_a_real_edit_during_its_check_refuses_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with create_database() as env:
+        context, additions = env.primary.replica.context, iter(("", "temp_buffers = 9MB\n"))
+
+        async def write_meanwhile(*_: object) -> str:
+            with context.cluster.config.open("a") as file:
+                file.write(next(additions))
+            context.cluster.config.touch()
+            return ""
+
+        monkeypatch.setattr(actions, "_find_slot_conflict", write_meanwhile)
+        await actions.change_settings(context, {"work_mem": "6MB"}, node_only=False)
+        with pytest.raises(Refused, match=pattern("postgresql_config.concurrent")):
+            await actions.change_settings(context, {"work_mem": "7MB"}, node_only=False)
+        assert "6MB" in (await context.config_sharing.read_files()).values["work_mem"]
