@@ -260,7 +260,7 @@ def _describe_unreported_link(group: pb.Group) -> str:
     """Describe a linked unit that the group lacks and the comparison of its nodes has yet to report, or return ""."""
     reported = (item.key.removeprefix("service:") for item in group.status.comparison.differences)
     missing = set(get_linked_units(group)).difference(group.spec.local_units, reported)
-    if not missing or group.spec.placement.with_group:  # The units of a group that it follows are never reported.
+    if not missing:
         return ""
     return msg("protect.unreported_link", "it is linked to {unit}, which is not in the group", unit=min(missing))
 

@@ -45,5 +45,5 @@ async def test_linked_unit_is_named_if_no_comparison_arrives(monkeypatch: pytest
     group = cluster.get.return_value.group
     group.status.comparison.differences.add(key="service:cache.service")
     assert "php.service" in await wait_for_redundancy(cluster, "shop")
-    group.spec.placement.with_group = "php"
+    group.status.comparison.differences.add(key="service:php.service")
     assert await wait_for_redundancy(cluster, "shop") == ""
