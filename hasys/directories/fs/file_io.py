@@ -22,17 +22,17 @@ from hasys.directories.fuse.protocol import (
     WRITE_IN,
     Op,
 )
+from hasys.directories.fuse.thread_pool import Threads
 from hasys.directories.protocol.changes import Allocated
 from hasys.directories.protocol.storage_interfaces import TouchedRange
-from hasys.directories.storage.writeback import Executor
 
 
 class FileHandlers:
     """Handles the FUSE requests for the data of a file."""
 
-    def __init__(self, context: RequestContext, executor: Executor) -> None:
+    def __init__(self, context: RequestContext, readers: Threads) -> None:
         self._context = context
-        self._executor = executor
+        self._readers = readers
         self._buffer = memoryview(bytearray(MAX_IO_BYTES))
         self._nowait_flag = getattr(os, "RWF_NOWAIT", 0)
         self._tree = context.tree
@@ -65,7 +65,7 @@ class FileHandlers:
         if count == size or (count >= 0 and offset + count >= os.fstat(fd).st_size):
             self._context.connection.reply_zero_copy(unique, buffer[:count])
         else:
-            self._executor.run_in_thread(
+            self._readers.run_in_thread(
                 partial(_blocking_read, os.dup(fd), size, offset), partial(self._on_read_done, unique)
             )
 

@@ -65,7 +65,7 @@ class FuseFileSystem:
             NamespaceHandlers(context, cache_limiter),
             RenameHandlers(context),
             AttributeHandlers(context),
-            FileHandlers(context, loop),
+            FileHandlers(context, loop.readers),
         ):
             self.connection.handlers.update(group.handlers)
         self.connection.handlers[Op.STATFS] = self._statfs

@@ -10,18 +10,15 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from itertools import count
-from queue import SimpleQueue
-from typing import Any, TypeAlias, TypeVar
+from typing import TypeVar
 
 from hasys.directories import native
 from hasys.directories.fuse.async_fsync import AsyncFsync
+from hasys.directories.fuse.thread_pool import ThreadPool
 
 T = TypeVar("T")
 Callback = Callable[[], None]
-_Job: TypeAlias = "tuple[Callable[[], Any], Callable[[Any], None]]"
-_JobQueue: TypeAlias = "SimpleQueue[_Job | None]"
 
 READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
 _MAX_EVENTS = 64
@@ -29,7 +26,7 @@ _MAX_EVENTS = 64
 
 
 class EventLoop:
-    """An epoll-based event loop with a thread pool. Only :meth:`call_soon` may be called from other threads."""
+    """An epoll-based event loop with thread pools. Only :meth:`call_soon` may be called from other threads."""
 
     def __init__(self, max_threads: int = 32) -> None:
         self._epoll = select.epoll()
@@ -40,12 +37,9 @@ class EventLoop:
         self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         # edge-triggered, so the eventfd is never read
         self.watch(self._wakeup_fd, lambda _: None, READABLE | select.EPOLLET)
-        self._max_threads = max_threads
-        self._threads: dict[_JobQueue, threading.Thread] = {}
-        self._idle: list[_JobQueue] = []
-        """The queues of the threads that wait for a job."""
-        self._backlog: deque[_Job] = deque()
-        """The jobs that wait for a thread."""
+        self._pool = ThreadPool(max_threads, self.call_soon)
+        self.readers = ThreadPool(max_threads, self.call_soon)
+        """The threads for reads. They are separate, so that the write-intent log never waits behind many readers."""
         self.syncs: AsyncFsync | None = None
         with suppress(OSError):
             syncs = self.syncs = AsyncFsync() if native.DISABLED_REASON else native.extension.Syncs()
@@ -79,31 +73,7 @@ class EventLoop:
 
     def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop. The job must not raise."""
-        if self._idle:
-            self._idle.pop().put((job, on_done))
-        elif len(self._threads) < self._max_threads:
-            queue: _JobQueue = SimpleQueue()
-            self._threads[queue] = threading.Thread(
-                target=self._thread_main, args=(queue,), name="directories", daemon=True
-            )
-            self._threads[queue].start()
-            queue.put((job, on_done))
-        else:
-            self._backlog.append((job, on_done))
-
-    def _thread_main(self, queue: _JobQueue) -> None:
-        """Run the jobs of one pool thread until it receives None."""
-        while (task := queue.get()) is not None:
-            job, on_done = task
-            self.call_soon(partial(self._on_job_done, queue, on_done, job()))
-            del task, job, on_done  # release what they refer to while this thread waits
-
-    def _on_job_done(self, queue: _JobQueue, on_done: Callable[[Any], None], result: Any) -> None:
-        if self._backlog:
-            queue.put(self._backlog.popleft())
-        else:
-            self._idle.append(queue)
-        on_done(result)
+        self._pool.run_in_thread(job, on_done)
 
     def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
         """Start an fsync or an fdatasync. ``on_done`` receives an error message, or an empty string on success.
@@ -154,10 +124,8 @@ class EventLoop:
 
     def close(self) -> None:
         """Release the resources of a stopped loop. This waits for the jobs that are still running in threads."""
-        for queue in self._threads:
-            queue.put(None)
-        for thread in self._threads.values():
-            thread.join()
+        self._pool.close()
+        self.readers.close()
         if self.syncs is not None:
             self.syncs.close()
         self._epoll.close()
