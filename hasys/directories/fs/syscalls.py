@@ -20,6 +20,9 @@ _OPENAT2 = 437
 """The system call number, which is the same on every architecture."""
 _RESOLVE_FLAGS = 0x01 | 0x02 | 0x04 | 0x08
 """RESOLVE_NO_XDEV, RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS and RESOLVE_BENEATH."""
+_RESOLVE_CACHED = 0x20
+_FIEMAP, _FIEMAP_HEADER = 0xC020660B, Struct("=QQIIII")
+"""``FS_IOC_FIEMAP`` and ``struct fiemap``: start, length, flags, extents found, room for extents, padding."""
 _GETDENTS64 = {"x86_64": 217, "ppc64le": 202, "s390x": 220}.get(platform.machine(), 61)
 """The system call number, for glibc before 2.30. ARM64 and all later architectures use 61."""
 NOREPLACE, EXCHANGE = 1, 2
@@ -86,7 +89,8 @@ def _find_getdents() -> Callable[[int, ctypes.Array[ctypes.c_char], int], int]:
 _getdents = _find_getdents()
 _HAS_OPENAT2 = _openat2(_OPENAT2, -1, b"", None, 0) < 0 and ctypes.get_errno() == errno.EINVAL
 _open_how_cache: dict[int, _OpenHow] = {}
-_dirent_buffer = ctypes.create_string_buffer(1 << 16)
+_OPEN_IF_CACHED = _OpenHow(os.O_PATH | os.O_CLOEXEC | os.O_NOFOLLOW, 0, _RESOLVE_FLAGS | _RESOLVE_CACHED)
+_DirentBuffer = ctypes.c_char * (1 << 16)
 
 
 def _oserror_from_errno() -> OSError:
@@ -104,6 +108,15 @@ def open_beneath(directory: int, name: bytes, flags: int) -> int:
     if fd < 0:
         raise _oserror_from_errno()
     return fd
+
+
+def is_path_cached(directory: int, path: bytes) -> bool:
+    """Return whether the kernel can resolve a path, or deny it, from its cache. Always False before Linux 5.12."""
+    fd: int = _openat2(_OPENAT2, directory, path, _OPEN_IF_CACHED, 24)
+    if fd < 0:
+        return ctypes.get_errno() == errno.ENOENT
+    os.close(fd)
+    return True
 
 
 def _open_by_components(directory: int, path: bytes, flags: int) -> int:
@@ -132,6 +145,12 @@ def allocate(fd: int, mode: int, offset: int, length: int) -> None:
     """Call fallocate(2) with any of its modes."""
     if _fallocate(fd, mode, offset, length) < 0:
         raise _oserror_from_errno()
+
+
+def count_extents(fd: int, offset: int, length: int) -> int:
+    """Return the number of extents in a range of a file."""
+    header = fcntl.ioctl(fd, _FIEMAP, _FIEMAP_HEADER.pack(offset, length, 0, 0, 0, 0))
+    return int(_FIEMAP_HEADER.unpack(header)[3])
 
 
 def write_all(fd: int, data: bytes | memoryview, offset: int) -> None:
@@ -249,11 +268,12 @@ def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int,
     so they stay valid while entries are added and removed.
     """
     os.lseek(directory, start, os.SEEK_SET)
+    buffer = _DirentBuffer()  # Several threads read directories.
     while True:
-        count = _getdents(directory, _dirent_buffer, min(size, len(_dirent_buffer)) if size else len(_dirent_buffer))
+        count = _getdents(directory, buffer, min(size, len(buffer)) if size else len(buffer))
         if count < 0:
             raise _oserror_from_errno()
-        entries, offset = ctypes.string_at(_dirent_buffer, count), 0
+        entries, offset = ctypes.string_at(buffer, count), 0
         while offset < count:
             inode, next_position, length, kind = _DIRENT.unpack_from(entries, offset)
             yield inode, next_position, kind, entries[offset + 19 : entries.index(0, offset + 19)]
