@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+LARGE_DATA = 32
+"""The cluster supports the features for large data that levels.md lists."""
 APPLICATIONS = 31
 """``hasys protect`` takes over several units and their scheduled jobs, and prepares the other nodes."""
 SURVIVOR = 30
@@ -98,7 +100,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = APPLICATIONS
+HIGHEST_FEATURE_LEVEL = LARGE_DATA
 """The highest level of a feature or an operation type in this module."""
 
 
