@@ -8,9 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from hasys.directories.paths import METADATA_DIR
+from hasys.model.progress import ProgressEstimator
 
-SMOOTHING_WEIGHT = 0.3
-"""The weight of the newest sample in the moving average of the rate."""
 FILE_COST_BYTES = 1 << 16
 """A small file takes as long as this many bytes of a large one."""
 
@@ -29,30 +28,25 @@ class TreeSize:
 class ResyncProgress:
     """The progress of one resync."""
 
-    def __init__(self, now: float) -> None:
-        """Start to measure. ``now`` is the time of a monotonic clock, in seconds."""
+    def __init__(self, now: float, size: int = 0, files: int = 0) -> None:
+        """Start to measure at the monotonic time ``now``, with the bytes and files that were completed earlier."""
         self.total: TreeSize | None = None
         """The total amount of work, or None if it is unknown."""
-        self.rate = 0.0
-        """The smoothed rate in bytes per second."""
-        self._weighted_rate = 0.0
-        """The same rate including the fixed cost of each file."""
-        self._done = (0, 0)
-        self._sampled_at = self._progressed_at = now
+        self._done = size, files
+        self._bytes = ProgressEstimator(now, size)
+        self._cost = ProgressEstimator(now, size + FILE_COST_BYTES * files)
+        """The bytes including the fixed cost of each file."""
+
+    @property
+    def rate(self) -> float:
+        """The recent rate in bytes per second."""
+        return self._bytes.rate
 
     def update(self, size: int, files: int, now: float) -> None:
         """Record the total bytes and files that have been completed so far."""
-        elapsed = now - self._sampled_at
-        if elapsed < 0.5:
-            return
-        rate, file_rate = (size - self._done[0]) / elapsed, (files - self._done[1]) / elapsed
-        self.rate += (rate - self.rate) * (SMOOTHING_WEIGHT if self.rate else 1)
-        self._weighted_rate += (rate + FILE_COST_BYTES * file_rate - self._weighted_rate) * (
-            SMOOTHING_WEIGHT if self._weighted_rate else 1
-        )
-        if (size, files) != self._done:
-            self._progressed_at = now
-        self._done, self._sampled_at = (size, files), now
+        self._done = size, files
+        self._bytes.update(size, now)
+        self._cost.update(size + FILE_COST_BYTES * files, now)
 
     def remaining(self) -> TreeSize:
         """Return the remaining work, or zeros if it is unknown."""
@@ -62,13 +56,11 @@ class ResyncProgress:
     def seconds_left(self) -> float:
         """Return the estimated seconds until the resync is complete, or 0 if that is unknown."""
         remaining = self.remaining()
-        return (
-            (remaining.size + FILE_COST_BYTES * remaining.files) / self._weighted_rate if self._weighted_rate else 0.0
-        )
+        return self._cost.seconds_left(self._cost.done + remaining.size + FILE_COST_BYTES * remaining.files)
 
     def seconds_stalled(self, now: float) -> float:
         """Return the seconds since the last progress."""
-        return now - self._progressed_at
+        return self._cost.seconds_stalled(now)
 
 
 def estimate_tree_size(directories: Iterable[str]) -> TreeSize:

@@ -86,11 +86,3 @@ async def query_states(cluster: Client, volume: VolumeInfo) -> dict[str, VolumeS
             return {"down": e.reason if isinstance(e, CallError) else str(e)}
 
     return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))
-
-
-def format_time_left(seconds: int) -> str:
-    """Format a duration as ``1h12m``, ``3m20s`` or ``8s``."""
-    minutes, rest = divmod(seconds, 60)
-    if minutes >= 60:
-        return f"{minutes // 60}h{minutes % 60}m"
-    return f"{minutes}m{rest}s" if minutes else f"{rest}s"

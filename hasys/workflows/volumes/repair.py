@@ -12,9 +12,10 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
+from hasys.model.progress import format_time_left
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.volumes.lookup import VolumeInfo, format_time_left, query_states
+from hasys.workflows.volumes.lookup import VolumeInfo, query_states
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -13,9 +13,9 @@ from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.drbd_volume_config import format_size
 from hasys.model.errors import NotFound
+from hasys.model.progress import format_time_left
 from hasys.workflows.volumes.lookup import (
     VolumeInfo,
-    format_time_left,
     list_volumes,
     query_states,
 )
