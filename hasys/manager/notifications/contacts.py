@@ -13,10 +13,10 @@ from google.protobuf.message import Message
 
 from hasys.manager.notifications.channels import apprise_channel, chat_webhook, http_request
 from hasys.manager.notifications.channels.common import SendError, create_tls_context
-from hasys.manager.notifications.rules import check_time_zone, parse_time_of_day
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.weekly_hours import check_time_zone, parse_time_of_day
 from hasys.util.files import create_and_sync_file
 
 _MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000

@@ -31,7 +31,7 @@ from hasys.manager.notifications.outbox import (
     reset_backoff,
 )
 from hasys.manager.notifications.planned_work import Work, begin_work
-from hasys.manager.notifications.rules import get_time_zone, is_silence_expired, parse_time_of_day, select_contacts
+from hasys.manager.notifications.rules import is_silence_expired, select_contacts
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.stale_incident_detection import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
@@ -42,6 +42,7 @@ from hasys.model.display_name import get_display_name
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.weekly_hours import get_time_zone, parse_time_of_day
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 

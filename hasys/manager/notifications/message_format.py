@@ -21,13 +21,13 @@ from hasys.manager.notifications.incidents import (
     worst_event_severity,
 )
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
-from hasys.manager.notifications.rules import get_time_zone
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.display_name import get_display_name
 from hasys.model.event_catalog import Severity
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.weekly_hours import get_time_zone
 from hasys.v1 import objects_pb2 as objects
 
 MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300

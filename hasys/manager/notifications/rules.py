@@ -5,10 +5,7 @@ The caller passes the time.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime, timedelta, tzinfo
-from functools import lru_cache
-from zoneinfo import ZoneInfo
+from collections.abc import Iterable
 
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.incidents import resolved_reasons, severity_rank, worst_event_severity
@@ -17,8 +14,7 @@ from hasys.model import business_groups
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.event_catalog import Severity
-
-DAYS_PER_WEEK = 7
+from hasys.model.weekly_hours import DAYS_PER_WEEK, WeeklyHours, check_time_zone, parse_time_of_day
 
 
 def rule_matches(rule: pb.Rule, incident: pb.Incident) -> bool:
@@ -82,18 +78,7 @@ def is_rule_active(rule: pb.Rule, now: float) -> bool:
     if not rule.HasField("hours"):
         return True
     hours = rule.hours
-    local_time = datetime.fromtimestamp(now, get_time_zone(hours.time_zone))
-    begin, end = parse_time_of_day(hours.begin or "00:00"), parse_time_of_day(hours.end or "24:00")
-    minute = local_time.hour * 60 + local_time.minute
-    if begin < end:
-        return begin <= minute < end and _is_active_day(hours.days, local_time)
-    return (minute >= begin and _is_active_day(hours.days, local_time)) or (
-        minute < end and _is_active_day(hours.days, local_time - timedelta(days=1))
-    )
-
-
-def _is_active_day(days: Sequence[int], local_time: datetime) -> bool:
-    return not days or local_time.isoweekday() in days
+    return WeeklyHours(tuple(hours.days), hours.begin, hours.end, hours.time_zone or "UTC").includes(now)
 
 
 def is_silenced(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now: float) -> bool:
@@ -108,39 +93,6 @@ def is_silenced(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now:
 
 def is_silence_expired(silence: pb.SilenceEntry, now: float) -> bool:
     return silence.until.ToNanoseconds() / 1e9 <= now
-
-
-@lru_cache(maxsize=64)
-def get_time_zone(name: str) -> tzinfo:
-    """Return the named time zone, or UTC if this machine lacks it. A message at the wrong hour is better than none."""
-    try:
-        return ZoneInfo(name) if name else UTC
-    except (ValueError, OSError, KeyError):  # KeyError: the zone is not installed
-        return UTC
-
-
-def check_time_zone(name: str) -> None:
-    """Raise ``Refused`` if this machine does not know the time zone. An empty name is valid."""
-    if name and get_time_zone(name) is UTC:
-        raise Refused(
-            msg(
-                "notification_rule.time_zone_unknown",
-                "unknown time zone {text!r}; use a name such as Asia/Seoul",
-                text=name[:64],
-            )
-        )
-
-
-def parse_time_of_day(text: str) -> int:
-    """Convert a time such as ``08:00`` to minutes since midnight. Raises ``Refused``."""
-    hour, colon, minute = text.partition(":")
-    if colon and hour.isdecimal() and minute.isdecimal() and text.isascii() and len(minute) == 2 and len(hour) <= 2:
-        total = int(hour) * 60 + int(minute)
-        if total <= 24 * 60 and int(minute) < 60:
-            return total
-    raise Refused(
-        msg("notification_rule.time_invalid", "{text!r} is not a valid time; use a time such as 08:00", text=text[:16])
-    )
 
 
 def check_rule(rule: pb.Rule) -> None:

@@ -21,13 +21,13 @@ from hasys.manager.history.search_query_parser import parse_query
 from hasys.manager.history.visible_events import VisibleEvents
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.notifications.recommended_actions import advice_for
-from hasys.manager.notifications.rules import check_time_zone, get_time_zone
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import SERVING_PHASES
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.event_catalog import Severity
+from hasys.model.weekly_hours import check_time_zone, get_time_zone
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
 """The number of events in one response."""
