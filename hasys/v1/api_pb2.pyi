@@ -3374,6 +3374,7 @@ class CopyView(_message.Message):
     LISTED_FIELD_NUMBER: _builtins.int
     UNTIL_FIELD_NUMBER: _builtins.int
     AGE_FIELD_NUMBER: _builtins.int
+    VERIFICATION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     state: _builtins.str
@@ -3404,6 +3405,10 @@ class CopyView(_message.Message):
     def age(self) -> _duration_pb2.Duration:
         """The time since `until`. 0s if nothing has changed since."""
 
+    @_builtins.property
+    def verification(self) -> _objects_pb2.Verification:
+        """In state InStep: the progress of an unfinished verification."""
+
     def __init__(
         self,
         *,
@@ -3419,11 +3424,12 @@ class CopyView(_message.Message):
         listed: _builtins.int = ...,
         until: _timestamp_pb2.Timestamp | None = ...,
         age: _duration_pb2.Duration | None = ...,
+        verification: _objects_pb2.Verification | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "since", b"since", "still_since", b"still_since", "time_left", b"time_left", "until", b"until"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "since", b"since", "still_since", b"still_since", "time_left", b"time_left", "until", b"until", "verification", b"verification"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "bytes_left", b"bytes_left", "codes", b"codes", "files_left", b"files_left", "listed", b"listed", "node", b"node", "rate", b"rate", "since", b"since", "state", b"state", "still_since", b"still_since", "time_left", b"time_left", "until", b"until", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "bytes_left", b"bytes_left", "codes", b"codes", "files_left", b"files_left", "listed", b"listed", "node", b"node", "rate", b"rate", "since", b"since", "state", b"state", "still_since", b"still_since", "time_left", b"time_left", "until", b"until", "verification", b"verification", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

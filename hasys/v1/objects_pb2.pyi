@@ -1902,6 +1902,7 @@ class ResourceStatus(_message.Message):
     MOVE_BLOCKER_FIELD_NUMBER: _builtins.int
     PROBING_FIELD_NUMBER: _builtins.int
     RUNNING_JOBS_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
     PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -1926,6 +1927,8 @@ class ResourceStatus(_message.Message):
     """For a running disk: why it could not be unmounted for a move. Empty if it could."""
     probing: _builtins.bool
     """For a farm's address: the node sends multicast probes although it is not Running. Absent otherwise."""
+    progress: _builtins.int
+    """For a long start or stop: a counter that rises while it makes progress. Absent otherwise. From cluster level 32."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1967,16 +1970,22 @@ class ResourceStatus(_message.Message):
         move_blocker: _builtins.str = ...,
         probing: _builtins.bool | None = ...,
         running_jobs: _abc.Iterable[_builtins.str] | None = ...,
+        progress: _builtins.int | None = ...,
         promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "probing", b"probing", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "_progress", b"_progress", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "promotion", b"promotion", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "_progress", b"_progress", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
     _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
+    _WhichOneofReturnType__progress: _TypeAlias = _typing.Literal["progress"]  # noqa: Y015
+    _WhichOneofArgType__progress: _TypeAlias = _typing.Literal["_progress", b"_progress"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__probing) -> _WhichOneofReturnType__probing | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__progress) -> _WhichOneofReturnType__progress | None: ...
 
 Global___ResourceStatus: _TypeAlias = ResourceStatus  # noqa: Y015
 
@@ -3526,6 +3535,7 @@ class OtherCopy(_message.Message):
     FAR_FIELD_NUMBER: _builtins.int
     UNTIL_FIELD_NUMBER: _builtins.int
     CURRENT_FIELD_NUMBER: _builtins.int
+    VERIFICATION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     in_step: _builtins.bool
     why: _builtins.str
@@ -3554,6 +3564,10 @@ class OtherCopy(_message.Message):
     def until(self) -> _timestamp_pb2.Timestamp:
         """The replica matches the primary as of this time. Absent if it has no consistent state yet."""
 
+    @_builtins.property
+    def verification(self) -> Global___Verification:
+        """Absent unless a verification is unfinished. From cluster level 32."""
+
     def __init__(
         self,
         *,
@@ -3569,15 +3583,56 @@ class OtherCopy(_message.Message):
         far: _builtins.bool = ...,
         until: _timestamp_pb2.Timestamp | None = ...,
         current: _builtins.bool = ...,
+        verification: Global___Verification | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since", "still_since", b"still_since", "until", b"until"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since", "still_since", b"still_since", "until", b"until", "verification", b"verification"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_left", b"bytes_left", "codes", b"codes", "current", b"current", "far", b"far", "files_left", b"files_left", "in_step", b"in_step", "joining", b"joining", "rate", b"rate", "seconds_left", b"seconds_left", "since", b"since", "still_since", b"still_since", "until", b"until", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_left", b"bytes_left", "codes", b"codes", "current", b"current", "far", b"far", "files_left", b"files_left", "in_step", b"in_step", "joining", b"joining", "rate", b"rate", "seconds_left", b"seconds_left", "since", b"since", "still_since", b"still_since", "until", b"until", "verification", b"verification", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___OtherCopy: _TypeAlias = OtherCopy  # noqa: Y015
+
+@_typing.final
+class Verification(_message.Message):
+    """Holds the progress of the byte-by-byte comparison of a directory replica with the primary."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BYTES_DONE_FIELD_NUMBER: _builtins.int
+    BYTES_TOTAL_FIELD_NUMBER: _builtins.int
+    RATE_FIELD_NUMBER: _builtins.int
+    SECONDS_LEFT_FIELD_NUMBER: _builtins.int
+    PAUSED_FIELD_NUMBER: _builtins.int
+    FILES_DONE_FIELD_NUMBER: _builtins.int
+    bytes_done: _builtins.int
+    bytes_total: _builtins.int
+    """An estimate. 0 if unknown."""
+    rate: _builtins.float
+    """In bytes per second."""
+    seconds_left: _builtins.float
+    """The remaining time without pauses. 0 if unknown."""
+    paused: _builtins.bool
+    """The comparison waits, usually for `compareHours`."""
+    files_done: _builtins.int
+    def __init__(
+        self,
+        *,
+        bytes_done: _builtins.int = ...,
+        bytes_total: _builtins.int = ...,
+        rate: _builtins.float = ...,
+        seconds_left: _builtins.float = ...,
+        paused: _builtins.bool = ...,
+        files_done: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_done", b"bytes_done", "bytes_total", b"bytes_total", "files_done", b"files_done", "paused", b"paused", "rate", b"rate", "seconds_left", b"seconds_left"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Verification: _TypeAlias = Verification  # noqa: Y015
 
 @_typing.final
 class PostgreSQL(_message.Message):
@@ -3938,6 +3993,8 @@ class ReplicatedDirectorySpec(_message.Message):
     COMPARE_EVERY_FIELD_NUMBER: _builtins.int
     BOTH_MAY_WRITE_FIELD_NUMBER: _builtins.int
     WRITE_MODE_FIELD_NUMBER: _builtins.int
+    COMPARE_LIMIT_FIELD_NUMBER: _builtins.int
+    COMPARE_HOURS_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     """The directory that the application uses. The path is the same on every node."""
     first_copy: _builtins.str
@@ -3951,6 +4008,8 @@ class ReplicatedDirectorySpec(_message.Message):
     """For two nodes with the policy alone-allowed. Both nodes write while the link is down, and the files of one side are set aside afterwards."""
     write_mode: Global___ReplicatedDirectorySpec.WriteMode.ValueType
     """With WriteBack, a failover can lose changes that were not synced, as a power loss does on a local disk. If absent, WriteThrough applies."""
+    compare_limit: _builtins.str
+    """The maximum rate at which a comparison reads each node's disk, such as 50MB/s. If absent, there is no limit."""
     @_builtins.property
     def exclude(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Subdirectories, files and patterns that stay local to each node, such as 15/main/log, debian.cnf or *.pid."""
@@ -3960,6 +4019,10 @@ class ReplicatedDirectorySpec(_message.Message):
     @_builtins.property
     def compare_every(self) -> _duration_pb2.Duration:
         """All replicas are compared byte by byte after this much time in use. With 0s, only "hasys directory compare" compares them."""
+
+    @_builtins.property
+    def compare_hours(self) -> Global___WeeklyHours:
+        """The regular comparison runs only during these hours, and continues when they next begin. If absent, it runs at any time."""
 
     def __init__(
         self,
@@ -3974,14 +4037,52 @@ class ReplicatedDirectorySpec(_message.Message):
         compare_every: _duration_pb2.Duration | None = ...,
         both_may_write: _builtins.bool = ...,
         write_mode: Global___ReplicatedDirectorySpec.WriteMode.ValueType = ...,
+        compare_limit: _builtins.str = ...,
+        compare_hours: Global___WeeklyHours | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["compare_every", b"compare_every"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["compare_every", b"compare_every", "compare_hours", b"compare_hours"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "both_may_write", b"both_may_write", "compare_every", b"compare_every", "exclude", b"exclude", "first_copy", b"first_copy", "join_limit", b"join_limit", "on_start_failure", b"on_start_failure", "path", b"path", "standby", b"standby", "write_mode", b"write_mode"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "both_may_write", b"both_may_write", "compare_every", b"compare_every", "compare_hours", b"compare_hours", "compare_limit", b"compare_limit", "exclude", b"exclude", "first_copy", b"first_copy", "join_limit", b"join_limit", "on_start_failure", b"on_start_failure", "path", b"path", "standby", b"standby", "write_mode", b"write_mode"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicatedDirectorySpec: _TypeAlias = ReplicatedDirectorySpec  # noqa: Y015
+
+@_typing.final
+class WeeklyHours(_message.Message):
+    """Defines a weekly time window."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DAYS_FIELD_NUMBER: _builtins.int
+    BEGIN_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
+    TIME_ZONE_FIELD_NUMBER: _builtins.int
+    begin: _builtins.str
+    """A time such as 22:00. If absent, the start of the day."""
+    end: _builtins.str
+    """A time such as 06:00. A time before `begin` is on the next day. If absent, the end of the day."""
+    time_zone: _builtins.str
+    """A name such as Asia/Seoul. If absent, the time zone of the Active node."""
+    @_builtins.property
+    def days(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The days on which the window begins, from 1 for Monday to 7 for Sunday. If empty, all days."""
+
+    def __init__(
+        self,
+        *,
+        days: _abc.Iterable[_builtins.int] | None = ...,
+        begin: _builtins.str = ...,
+        end: _builtins.str = ...,
+        time_zone: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "days", b"days", "end", b"end", "time_zone", b"time_zone"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WeeklyHours: _TypeAlias = WeeklyHours  # noqa: Y015
 
 @_typing.final
 class ConfigFile(_message.Message):

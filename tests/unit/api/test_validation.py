@@ -468,6 +468,12 @@ def test_first_replica_of_directory_must_be_on_group_node(log: CommandLog) -> No
         ("exclude[0]", {"exclude": ["*"]}),
         ("joinLimit", {"join_limit": "200"}),
         ("joinLimit", {"join_limit": "1B/s"}),
+        ("compareLimit", {"compare_limit": "fast"}),
+        ("compareHours.begin", {"compare_hours": {"begin": "25:00"}}),
+        ("compareHours.end", {"compare_hours": {"begin": "02:00", "end": "2:00"}}),
+        ("compareHours.end", {"compare_hours": {"begin": "24:00", "end": "00:00"}}),
+        ("compareHours.days", {"compare_hours": {"days": [0]}}),
+        ("compareHours.timeZone", {"compare_hours": {"time_zone": "Seoul"}}),
         ("path", {"path": "/etc"}),
     ],
 )

@@ -30,6 +30,8 @@ const RARELY_USED = new Set([
   'bothMayWrite',
   'checkInterval',
   'checkLevel',
+  'compareHours',
+  'compareLimit',
   'disableTickleAcks',
   'encoding',
   'env',

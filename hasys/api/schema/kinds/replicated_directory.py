@@ -11,11 +11,23 @@ from hasys.api.schema.string_formats import is_system_path
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import is_pattern
+from hasys.model.weekly_hours import WeeklyHours
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.api.schema.field_rules import Problem
     from hasys.api.schema.post_apply_state_checks import PendingState
+
+
+def compare_hours_of(spec: pb.ReplicatedDirectorySpec) -> WeeklyHours:
+    """Return the hours in which a directory's regular verification may run."""
+    hours = spec.compare_hours
+    return WeeklyHours(tuple(hours.days), hours.begin, hours.end, hours.time_zone)
+
+
+def _check_spec(directory: pb.ReplicatedDirectory) -> Iterator[Problem]:
+    for field, problem in compare_hours_of(directory.spec).find_problems():
+        yield f"spec.compareHours.{field}", problem
 
 
 def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: PendingState) -> Iterator[Problem]:
@@ -25,6 +37,8 @@ def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: Pen
 
 
 def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int] | None:
+    if directory.spec.compare_limit or directory.spec.HasField("compare_hours"):
+        return msg("feature.compare_limits", "the field 'compareHours' or 'compareLimit'"), cluster_level.LARGE_DATA
     if directory.spec.write_mode != pb.ReplicatedDirectorySpec.WriteThrough:
         return msg("feature.write_mode", "the field 'writeMode'"), cluster_level.FAILOVER_OPTIONS
     if is_system_path(directory.spec.path):
@@ -64,11 +78,12 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     message=pb.ReplicatedDirectory,
     level=9,
     feature_level=_required_cluster_level,
+    check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,
-    editable=("compareEvery", "joinLimit"),
+    editable=("compareEvery", "compareHours", "compareLimit", "joinLimit"),
     can_freeze=lambda resource: True,
     columns=(
         Column("PATH", lambda directory: directory.spec.path),
