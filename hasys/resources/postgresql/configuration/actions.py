@@ -112,7 +112,8 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
     async with _connect(context) as session:
         if not node_only and context.status.state is not ReplicaState.PRIMARY:
             raise Refused(msg("postgresql_config.not_primary", "the replica is no longer the primary; try again"))
-        await _write_checked_values(context, changes, node_only=node_only)
+        async with context.config_sharing.edit_lock:
+            await _write_checked_values(context, changes, node_only=node_only)
         if node_only:
             await config_maintenance.refresh_config(context, session)  # This includes a file that is new.
         else:
@@ -125,7 +126,8 @@ async def repair_settings(context: ReplicaContext, changes: Mapping[str, str | N
     if context.status.state in (ReplicaState.COPYING, ReplicaState.REWINDING):
         raise Refused(_not_serving_message(context))
     try:
-        await _write_checked_values(context, changes, node_only=node_only)
+        async with context.config_sharing.edit_lock:
+            await _write_checked_values(context, changes, node_only=node_only)
         await context.config_sharing.record_repair({} if node_only else changes)
     except OSError as e:
         raise TemporaryError(concat(context.cluster.config.parent, ": ", e)) from None

@@ -64,6 +64,8 @@ class ConfigSharing:
         self._context = context
         self._threads = DiskThreadPool()  # A disk that hangs here must not hold up the calls of the role.
         self._lock = anyio.Lock()
+        self.edit_lock = anyio.Lock()
+        """Held while a command reads, checks and replaces a file, so that no other command overwrites its change."""
         self._state: SharingState | None = None
         self._snapshot: Snapshot | None = None
         self._stored: tuple[str, Publication | None] = "", None

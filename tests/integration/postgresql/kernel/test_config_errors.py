@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
+from functools import partial
 
+import anyio
 import pytest
 
 from hasys.model.errors import Refused
@@ -118,3 +120,14 @@ async def test_only_a_real_edit_during_its_check_refuses_a_change(monkeypatch: p
         with pytest.raises(Refused, match=pattern("postgresql_config.concurrent")):
             await actions.change_settings(context, {"work_mem": "7MB"}, node_only=False)
         assert "6MB" in (await context.config_sharing.read_files()).values["work_mem"]
+
+
+async def test_simultaneous_changes_are_all_kept() -> None:
+    names = ("work_mem", "temp_buffers", "maintenance_work_mem")
+    async with create_database() as env:
+        context = env.primary.replica.context
+        async with anyio.create_task_group() as tasks:
+            for name in names:
+                tasks.start_soon(partial(actions.change_settings, context, {name: "6MB"}, node_only=False))
+        values = (await context.config_sharing.read_files()).values
+        assert all("6MB" in values[name] for name in names)
