@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from hasys.v1 import objects_pb2 as pb
 
@@ -18,3 +18,15 @@ def update_linked_units(group: pb.Group, added: Iterable[str] = (), removed: Ite
         group.metadata.labels[LINKED_UNITS_LABEL] = " ".join(sorted(units))
     else:
         group.metadata.labels.pop(LINKED_UNITS_LABEL, "")
+
+
+def find_anchor(groups: Mapping[str, pb.Group], name: str) -> str:
+    """Return the group that a group follows through ``placement.with``, or the group itself.
+
+    Groups with the same anchor move together, so links between them are harmless.
+    """
+    for _ in groups:
+        if name not in groups or not (followed := groups[name].spec.placement.with_group):
+            break
+        name = followed
+    return name

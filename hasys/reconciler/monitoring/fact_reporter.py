@@ -16,7 +16,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds import resource_kind
-from hasys.api.schema.linked_units import get_linked_units
+from hasys.api.schema.linked_units import find_anchor, get_linked_units
 from hasys.comparison.collector import Collector, GroupRequest, GroupResult
 from hasys.comparison.coverage import GroupState
 from hasys.comparison.local_servers import MANAGED_DATABASE
@@ -163,7 +163,7 @@ class FactReporter:
         group = self._cache.groups.get(name)
         if group is None or group.spec.mode == pb.GroupSpec.Farm or self._cache.level < cluster_level.APPLICATIONS:
             return None
-        assignment, anchor = group.status.assignment, self._find_anchor(name)
+        assignment, anchor = group.status.assignment, find_anchor(self._cache.groups, name)
         return GroupState(
             uid=group.metadata.uid or name,
             node=self._node,
@@ -172,7 +172,7 @@ class FactReporter:
             local_paths=tuple(group.spec.local_paths),
             local_units=(
                 *group.spec.local_units,
-                *(unit for unit, other in unit_groups.items() if self._find_anchor(other) == anchor),
+                *(unit for unit, other in unit_groups.items() if find_anchor(self._cache.groups, other) == anchor),
             ),
             linked_units=tuple(
                 MANAGED_DATABASE if unit.startswith("postgresql") and unit not in unit_groups else unit
@@ -182,14 +182,6 @@ class FactReporter:
             unit_groups=unit_groups,
             job_cgroups=(f"system.slice/{slice_name(name)}",),
         )
-
-    def _find_anchor(self, name: str) -> str:
-        """Return the group that a group follows through ``placement.with``, or the group itself."""
-        for _ in self._cache.groups:
-            if name not in self._cache.groups or not (followed := self._cache.groups[name].spec.placement.with_group):
-                break
-            name = followed
-        return name
 
     def _build_reports(self, requests: Mapping[str, GroupRequest]) -> dict[str, api.GroupFacts]:
         previous, self._results = self._results, self._collector.collect(requests, self._digest_key)

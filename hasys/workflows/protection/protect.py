@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.api.schema.linked_units import get_linked_units
+from hasys.api.schema.linked_units import find_anchor, get_linked_units
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
@@ -247,7 +247,7 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
     """Wait briefly until the group would survive the loss of its node. Return why it would not, or ""."""
     async for _ in Attempts(REDUNDANCY_TIMEOUT_SECONDS, POLL_SECONDS):
         # The status is read last, so that it reflects every comparison that the group shows.
-        unreported = _describe_unreported_link((await cluster.get("Group", group)).group)
+        unreported = await _describe_unreported_link(cluster, (await cluster.get("Group", group)).group)
         view = (await cluster.status(group)).groups[0]
         if view.redundant and not unreported:
             return ""
@@ -256,13 +256,27 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
     return unreported if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
 
 
-def _describe_unreported_link(group: pb.Group) -> str:
+async def _describe_unreported_link(cluster: Client, group: pb.Group) -> str:
     """Describe a linked unit that the group lacks and the comparison of its nodes has yet to report, or return ""."""
     reported = (item.key.removeprefix("service:") for item in group.status.comparison.differences)
     missing = set(get_linked_units(group)).difference(group.spec.local_units, reported)
+    if missing:
+        missing -= await _find_companion_units(cluster, group.metadata.name, missing)
     if not missing:
         return ""
     return msg("protect.unreported_link", "it is linked to {unit}, which is not in the group", unit=min(missing))
+
+
+async def _find_companion_units(cluster: Client, group: str, units: set[str]) -> set[str]:
+    """Return those of the units that move together with a group. The comparison never reports them."""
+    groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
+    companions = {name for name in groups if find_anchor(groups, name) == find_anchor(groups, group)}
+    resources = (obj.systemd_unit for obj in (await cluster.list("SystemdUnit")).objects)
+    owners = {resource.spec.unit: resource.metadata.group for resource in resources}
+    databases = {obj.postgresql.metadata.group for obj in (await cluster.list("PostgreSQL")).objects}
+    if group in databases or (databases and databases <= companions):  # hasys runs these without their units.
+        owners = {unit: group for unit in units if unit.startswith("postgresql")} | owners
+    return {unit for unit in units if owners.get(unit) in companions}
 
 
 async def take_over_on(cluster: Client, node: str, group: str) -> None:

@@ -47,3 +47,22 @@ async def test_linked_unit_is_named_if_no_comparison_arrives(monkeypatch: pytest
     assert "php.service" in await wait_for_redundancy(cluster, "shop")
     group.status.comparison.differences.add(key="service:php.service")
     assert await wait_for_redundancy(cluster, "shop") == ""
+
+
+@pytest.mark.parametrize(("followed", "is_redundant"), [("backend", True), ("", False)])
+async def test_links_to_a_followed_group_need_no_report(
+    followed: str, is_redundant: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.workflows.protection.protect.REDUNDANCY_TIMEOUT_SECONDS", 0)
+    metadata = {"name": "shop", "labels": {"linked-units": "php.service postgresql@15-main.service"}}
+    shop = pb.Object(group={"metadata": metadata, "spec": {"placement": {"with_group": followed}}})
+    objects = {
+        "Group": [shop, pb.Object(group={"metadata": {"name": "backend"}})],
+        "SystemdUnit": [pb.Object(systemd_unit={"metadata": {"group": "backend"}, "spec": {"unit": "php.service"}})],
+        "PostgreSQL": [pb.Object(postgresql={"metadata": {"group": "backend"}})],
+    }
+    cluster = AsyncMock()
+    cluster.get.return_value = shop
+    cluster.list.side_effect = lambda kind: AsyncMock(objects=objects[kind])
+    cluster.status.return_value.groups = [api.GroupView(redundant=True)]
+    assert (await wait_for_redundancy(cluster, "shop") == "") == is_redundant
