@@ -49,6 +49,10 @@ def plan_promotion_change(
 
 
 def _check_author(request: api_pb2.ChangePromotionRequest, old: pb.Promotion, group: pb.Group) -> None:
+    """Refuse a claim from any node but the assigned one, and every change from a node that has no part in the group.
+
+    The assigned node has a part even if the spec no longer lists it, because it serves until the group has moved.
+    """
     new = request.promotion
     is_member = request.node in old.instances or any(node.name == request.node for node in group.spec.nodes)
     is_claim = (new.term, new.primary) != (old.term, old.primary) or new.promoted > old.promoted
