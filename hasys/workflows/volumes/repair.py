@@ -9,7 +9,7 @@ from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import VolumeState
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
+from hasys.model.drbd_status import PRIMARY, STAND_ALONE, UP_TO_DATE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.progress import format_time_left
@@ -181,9 +181,21 @@ async def verify(
         )
     node = next((node for node, state in by_node.items() if state["role"] == PRIMARY), volume.nodes[0])
     while True:
-        peer = (await call_step(cluster, node, volume_steps.verify(*volume.drbd), description))["peers"][0]
-        if peer["left"] is None:
+        state = await call_step(cluster, node, volume_steps.verify(*volume.drbd), description)
+        peer = state["peers"][0]
+        if _disconnected_nodes({node: state}) or {state["disk"], peer["disk"]} != {UP_TO_DATE}:
+            raise Refused(
+                msg(
+                    "volume_workflow.verify_interrupted",
+                    "{volume}: the comparison was interrupted; when both replicas are in sync, run 'hasys volume "
+                    "verify {volume}' again",
+                    volume=volume.name,
+                )
+            )
+        if not peer["state"].startswith("Verify"):
             break
+        if peer["left"] is None:  # DRBD has no estimate while the comparison is stalled.
+            continue
         on_progress(
             msg(
                 "volume_workflow.verify_progress",
