@@ -229,6 +229,15 @@ describe('replication', () => {
     })
   })
 
+  test('a replica stays in sync while it shows the progress of its verification', () => {
+    const verification = { bytesDone: 25n, bytesTotal: 100n, rate: 5, secondsLeft: 15 }
+    const copy = { node: 'n2', state: 'InStep', verification }
+    expect(getReplica(build(trio(), directory(copy)))).toMatchObject({
+      disk: { word: 'inSync' },
+      progress: { verification: 'verifying', percent: 25, rate: 5, timeLeft: 15_000 },
+    })
+  })
+
   test('the replica of a lost node is not in sync, whatever the record says', () => {
     const cluster = build(trio({}, { state: 'Lost' }), directory({ node: 'n2', state: 'InStep' }))
     expect(getReplica(cluster)).toMatchObject({ disk: { word: 'unknown' }, link: { word: 'interrupted' } })

@@ -258,7 +258,12 @@ def replica_json(replica: api.CopyView) -> dict[str, Any]:
         "stillSince": format_time(replica.still_since) if replica.HasField("still_since") else "",
         "until": format_time(replica.until) if replica.HasField("until") else "",
         "age": format_duration(replica.age) if replica.HasField("age") else "",
+        **({"verification": _verification_json(replica.verification)} if replica.HasField("verification") else {}),
     }
+
+
+def _verification_json(verification: pb.Verification) -> dict[str, Any]:
+    return pick_fields(verification, "bytes_done", "bytes_total", "files_done", "rate", "seconds_left", "paused")
 
 
 def event_json(event: pb.Event) -> dict[str, Any]:

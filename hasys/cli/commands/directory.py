@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 import click
 
 from hasys.api.schema.json_output import replica_json
-from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
+from hasys.api.schema.replica_progress import describe_verification
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.lazy_group import PartlyLazyGroup
@@ -22,11 +23,13 @@ from hasys.cli.output.printing import (
     print_message,
     print_table,
 )
+from hasys.cli.output_translation import echo
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
-from hasys.workflows.node_calls import CallError, call_step
+from hasys.workflows.node_calls import CallError
+from hasys.workflows.replica_progress import compare_replicas, reporting_progress
 
 COLUMNS = ("DIRECTORY", "NODE", "REPLICA", "SINCE", "REMAINING", "RATE", "TIME LEFT", "REASON")
 
@@ -85,17 +88,16 @@ def status(name: str, output: str) -> None:
 @click.option(
     "--timeout",
     type=DurationParam(),
-    default="1h",
-    show_default=True,
     metavar="DURATION",
-    help="How long to wait for the comparison to finish.",
+    help="How long to wait for the comparison to finish. Default: as long as it makes progress.",
 )
 @context_option
-def compare(name: str, timeout: float) -> None:
+def compare(name: str, timeout: float | None) -> None:
     """Verify that all replicas have the same content.
 
     Reads all data on every server while the directory stays in use. A replica that differs is dropped from the in-sync
-    set and repaired, and the command exits with status 1.
+    set and repaired, and the command exits with status 1. The comparison keeps to the directory's compareLimit, but
+    does not wait for its compareHours. It continues if you interrupt the command.
     """
 
     async def run_comparison(cluster: ClusterClient) -> str:
@@ -110,9 +112,10 @@ def compare(name: str, timeout: float) -> None:
                     state=resource_view.state,
                 )
             )
-        call, reason = group_steps.compare_directories(group.name), f"hasys directory compare {name}"
+        reason = f"hasys directory compare {name}"
         try:
-            return await call_step(cluster, resource_view.node, call, reason, timeout=timeout)
+            async with reporting_progress(cluster, group.name, partial(echo, err=True)):
+                return await compare_replicas(cluster, group.name, resource_view.node, reason, timeout)
         except CallError as error:
             raise Refused(error.reason) from None
 
@@ -182,4 +185,4 @@ def _format_reason(replica: api.CopyView) -> str:
         if replica.age.seconds
         else ""
     )
-    return join_texts("; ", filter(None, (age, get_prose(replica, "why")))) or "-"
+    return join_texts("; ", filter(None, (age, get_prose(replica, "why"), describe_verification(replica)))) or "-"

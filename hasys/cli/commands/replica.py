@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import click
 
@@ -11,6 +12,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
+from hasys.workflows.replica_progress import reporting_progress
 from hasys.workflows.replica_rebuild import KINDS, RebuildPlan, plan_rebuild, run_rebuild
 
 
@@ -60,7 +62,12 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
             source=plan.source,
         )
     )
-    run_with_client(lambda cluster: run_rebuild(cluster, plan, timeout))
+
+    async def rebuild_with_progress(cluster: ClusterClient) -> None:
+        async with reporting_progress(cluster, group, partial(echo, err=True)):
+            await run_rebuild(cluster, plan, timeout)
+
+    run_with_client(rebuild_with_progress)
     echo(
         msg(
             "cli_replica.rebuilt",

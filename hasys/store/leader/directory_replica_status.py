@@ -12,9 +12,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.replica_progress import describe_replica_progress
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
-from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.in_sync_set import RESYNCING
 from hasys.model.replica_rebuild import with_rebuild_advice
 from hasys.model.timing import format_seconds
@@ -150,6 +150,8 @@ def _add_resync_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_co
     """Copy the resync progress that the primary reports into the replica's status."""
     replica.since.CopyFrom(progress.since)
     if replica.state == "InStep":
+        if progress.HasField("verification"):
+            replica.verification.CopyFrom(progress.verification)
         return
     replica.bytes_left, replica.files_left, replica.rate = progress.bytes_left, progress.files_left, progress.rate
     replica.listed = dirty_count
@@ -177,27 +179,8 @@ def _is_healthy(replica: api.CopyView) -> bool:
 def _describe_replica_problem(replica: api.CopyView) -> str:
     why = get_prose(replica, "why")
     if replica.state == "Joining":
-        remaining = msg(
-            "replica_status.resyncing",
-            "{node} is resyncing: {size} left",
-            node=replica.node,
-            size=format_bytes(replica.bytes_left),
-        )
-        rate = f", {format_bytes(replica.rate)}/s" if replica.rate else ""
-        eta = (
-            (
-                ", "
-                + msg(
-                    "replica_status.minutes_left",
-                    "{minutes} min",
-                    minutes=max(1, round(replica.time_left.seconds / MINUTE)),
-                )
-            )
-            if replica.time_left.seconds
-            else ""
-        )
         cause = "" if why in ("", RESYNCING) else concat(" (", why, ")")  # omit a redundant reason
-        return remaining + rate + eta + cause
+        return describe_replica_progress(replica) + cause
     if replica.state == "Broken":
         return msg("replica_status.unusable", "{node} has no usable replica: {reason}", node=replica.node, reason=why)
     if replica.state == "Unknown" and why:

@@ -17,6 +17,7 @@ from hasys.api.schema.linked_units import find_anchor, get_linked_units
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.replica_progress import describe_replica_progress
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
@@ -253,6 +254,9 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
             return ""
         if view.only_differences and not await has_job_differences(cluster, group):
             break
+    resyncing = [replica for resource in view.resources for replica in resource.copies if replica.state == "Joining"]
+    if resyncing and not view.redundant:
+        return describe_replica_progress(resyncing[0])
     return unreported if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
 
 

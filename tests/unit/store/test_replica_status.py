@@ -6,10 +6,13 @@ import time
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.json_output import replica_json
+from hasys.api.schema.replica_progress import describe_replica_progress
 from hasys.store.leader import directory_replica_status
 from hasys.store.leader.cluster_status_builder import _add_directory_replicas
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
 from tests.support.store.replica_views import build_views
 
 
@@ -18,6 +21,18 @@ def test_resyncing_replica_is_joining_before_remaining_size_is_known() -> None:
     primary = pb.CopyStatus(state="Writing", directory=pb.DirectoryCopy(others={"n2": other}, listed=40))
     n1, n2 = build_views(n1=primary, n2=pb.CopyStatus(state="Receiving"))
     assert (n1.state, n2.state, n2.listed) == ("Writing", "Joining", 40)
+
+
+def test_verification_is_shown_but_is_no_problem() -> None:
+    other = pb.OtherCopy(in_step=True, verification={"bytes_done": 1000, "bytes_total": 4000, "paused": True})
+    primary = pb.CopyStatus(state="Writing", directory={"others": {"n2": other}})
+    record = pb.CopySet(members={"n1": "a", "n2": "b"}, writer="n1")
+    group = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}]}, status={"directories": record})
+    directory = pb.ReplicatedDirectory(status={"copies": {"n1": primary}})
+    views = list(directory_replica_status.replica_views(group, directory, None))
+    assert has_message(describe_replica_progress(views[1]), "replica_status.verification_paused", node="n2")
+    assert replica_json(views[1])["verification"]["bytesDone"] == 1000
+    assert directory_replica_status.summarize_unhealthy_replicas(views) == ""
 
 
 def test_directory_added_to_running_group_shows_not_yet_replicated() -> None:

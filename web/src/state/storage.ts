@@ -22,6 +22,8 @@ export interface Progress {
   readonly timeLeft?: number
   readonly percent?: number
   readonly stalledFor?: number
+  /** Set if the measurements describe a comparison of the replicas instead of a transfer. */
+  readonly verification?: 'verifying' | 'verificationPaused'
 }
 
 export interface Replica {
@@ -123,8 +125,18 @@ function describeDirectory({ resource, nodes, now }: Context): Description {
     switch (copy.state) {
       case 'Writing':
         return { node, disk: status('well', 'primary') }
-      case 'InStep':
-        return { node, disk: status(why ? 'degraded' : 'well', 'inSync', why), link: SYNCHRONOUS }
+      case 'InStep': {
+        const disk = status(why ? 'degraded' : 'well', 'inSync', why)
+        if (!copy.verification) return { node, disk, link: SYNCHRONOUS }
+        const { bytesDone, bytesTotal, rate, secondsLeft, paused } = copy.verification
+        const progress: Progress = {
+          verification: paused ? 'verificationPaused' : 'verifying',
+          percent: bytesTotal ? Math.min(99, Number((100n * bytesDone) / bytesTotal)) : undefined,
+          rate: rate || undefined,
+          timeLeft: secondsLeft * 1000 || undefined,
+        }
+        return { node, disk, link: SYNCHRONOUS, progress }
+      }
       case 'Following': {
         const lagTime = copy.age ? durationMs(copy.age) : 0
         const disk =

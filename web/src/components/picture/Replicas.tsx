@@ -53,6 +53,7 @@ function Measurements({ progress }: { progress: Progress }) {
     Boolean,
   )
   const facts = [
+    progress.verification && t(`picture.${progress.verification}`),
     progress.percent !== undefined && percent(progress.percent),
     lag.length > 0 && (lagTime === 0 ? t('picture.noLag') : t('picture.lag', { lag: lag.join(', ') })),
     bytesLeft && t('picture.bytesLeft', { size: bytes(bytesLeft) }),

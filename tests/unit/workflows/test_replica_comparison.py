@@ -1,0 +1,57 @@
+"""Test how commands wait for the comparison of directory replicas and of volumes."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2 as api
+from hasys.workflows import replica_progress
+from hasys.workflows.node_calls import CallUnfinished
+from hasys.workflows.volumes import repair
+from tests.support.messages import pattern
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.mark.parametrize(
+    ("timeout", "done", "calls"),
+    [(None, [1, 2, 3, 3], [3600] * 4), (5400, [1], [3600, 1800]), (60, [], [60])],
+)
+async def test_directory_comparison_is_awaited_until_it_stalls_or_its_timeout_ends(
+    timeout: float | None, done: list[int], calls: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replica_progress, "call_step", call := AsyncMock(side_effect=CallUnfinished("n1", "")))
+    cluster = AsyncMock()
+    cluster.status.side_effect = [
+        api.StatusResponse(groups=[{"resources": [{"copies": [{"verification": {"bytes_done": size}}]}]}])
+        for size in done
+    ]
+    with pytest.raises(CallUnfinished):
+        await replica_progress.compare_replicas(cluster, "shop", "n1", "", timeout)
+    assert [made.kwargs["timeout"] for made in call.call_args_list] == calls
+
+
+def _volume_state(state: str, disk: str = "UpToDate", behind: int = 0) -> dict[str, Any]:
+    peer = {"state": state, "disk": disk, "behind": behind, "left": None}
+    return {"role": "Primary", "disk": "UpToDate", "peers": [peer]}
+
+
+@pytest.mark.parametrize(
+    ("states", "code"),
+    [
+        ([_volume_state("WFConnection", "DUnknown")], "volume_workflow.verify_interrupted"),
+        ([_volume_state("Connected", "Diskless")], "volume_workflow.verify_interrupted"),
+        ([_volume_state("VerifyS"), _volume_state("Connected", behind=4)], "volume_workflow.replicas_differ"),
+    ],
+)
+async def test_interrupted_or_stalled_volume_comparison_does_not_report_identical_replicas(
+    states: list[dict[str, Any]], code: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(repair, "query_states", AsyncMock(return_value={"n1": _volume_state("Connected")}))
+    monkeypatch.setattr(repair, "call_step", AsyncMock(side_effect=states))
+    with pytest.raises(Refused, match=pattern(code)):
+        await repair.verify(AsyncMock(), Mock(nodes=["n1"], drbd=("r0", "/dev/drbd0")), repair=False)
