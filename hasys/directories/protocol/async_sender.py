@@ -80,6 +80,8 @@ class SenderContext:
     random_bytes: Callable[[int], bytes]
     clock: Callable[[], int]
     """Returns the time in nanoseconds since the epoch."""
+    records_since: Callable[[bytes], list[IntentRecord]]
+    """Returns the records of the local log since the named checkpoint."""
 
 
 class AsyncSender:
@@ -284,7 +286,7 @@ class AsyncSender:
         if self._base == UNKNOWN_CHECKPOINT:
             records = [IntentRecord(ROOT, extent_count=ALL_EXTENTS)]
         else:
-            records = [*self._context.replica.log.records_since(self._base.name), *peer.records]
+            records = [*self._context.records_since(self._base.name), *peer.records]
         self._recovery = DirtySetRecovery(self._objects, self._dirty, self._base, records)
 
     def _start_batch(self) -> None:

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import TYPE_CHECKING
 
-from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, PeerConnection, WriteIntentLog
+from hasys.directories.protocol import provisional_records
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica, PeerConnection
 from hasys.directories.protocol.resync_sender import ResyncSender
 
 if TYPE_CHECKING:
@@ -152,12 +153,16 @@ class Peer:
         """Return for how many seconds the replica may be unreachable."""
         return limits.loss_timeout * (1 if self.async_sender is None else REMOTE_TIMEOUT_FACTOR)
 
-    def records_since_common_checkpoint(self, log: WriteIntentLog) -> tuple[Checkpoint | None, list[IntentRecord]]:
+    def records_since_common_checkpoint(self, local: LocalReplica) -> tuple[Checkpoint | None, list[IntentRecord]]:
         """Return the newest checkpoint that is durable on both replicas, and the records of both sides since then."""
+        log = local.log
         common = next(
             (checkpoint for checkpoint in log.durable_checkpoints() if checkpoint.name == self.common_checkpoint), None
         )
-        return common, list(dict.fromkeys((*log.records_since(common.name), *self.records))) if common else []
+        if common is None:
+            return None, []
+        logs = {local.node: log.records_since(common.name), self.node: self.records}
+        return common, provisional_records.resolve(logs)
 
     def refill_send_budget(self, seconds: float, limits: ReplicationLimits) -> None:
         """Add the send budget for the elapsed time. At most one second's worth accumulates."""

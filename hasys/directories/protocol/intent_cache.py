@@ -86,6 +86,12 @@ class IntentCache:
                 added += self._add_range(item, append_number)
         return added
 
+    def add_announced(self, record: IntentRecord) -> None:
+        """Add the extents of a record that needs no append, because a durable provisional record covers them."""
+        append_numbers = self.extents[record.id]
+        for extent in range(record.first_extent, record.first_extent + record.extent_count):
+            append_numbers.setdefault(extent, 0)
+
     def _add_range(self, item: TouchedRange, append_number: int) -> list[tuple[ObjectId, int, int]]:
         append_numbers = self.extents.setdefault(item.id, {})
         is_first_record = _ATTRIBUTES_KEY not in append_numbers

@@ -122,7 +122,7 @@ class PendingWrites:
         waiting = self.waiting
         if not waiting or self.blocked:
             return
-        done = min([peer.done for peer in self.followed], default=waiting[-1][0])
+        done = min([peer.done for peer in self.followed], default=inf)  # A reply may add another change.
         while waiting and waiting[0][0] <= done and not self.blocked:
             waiting.popleft()[1]()
 

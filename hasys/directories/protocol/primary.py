@@ -20,6 +20,7 @@ from hasys.directories.protocol.changes import Attributes, AttributesChanged, Ch
 from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
+from hasys.directories.protocol.intent_announcer import IntentAnnouncer
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
 from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS, PendingWrites
 from hasys.directories.protocol.removal_lookahead import RemovalLookahead
@@ -68,6 +69,7 @@ class Primary:
         self.stream = ChangeStream(replica.objects)
         self.pending = PendingWrites()
         self.in_sync_set = InSyncSet(replica, store, self._on_in_sync_set_changed, self.on_failed)
+        self._announcer = IntentAnnouncer(replica, self.stream, self.pending, random_bytes, clock)
         self._replicas = ReplicaSet(
             replica,
             frozenset(nodes),
@@ -80,6 +82,7 @@ class Primary:
             self.on_failed,
             self._is_app_waiting,
             self._resume_waiting_requests,
+            self._announcer.settle,
         )
         self.checkpoints = self._replicas.checkpoints
         self._held: list[tuple[Sequence[Touched], Callback]] = []
@@ -172,6 +175,7 @@ class Primary:
                 lambda: self.in_sync_set.record.generation,
                 self._random_bytes,
                 self._clock,
+                replicas.local_records_since,
             )
             replicas.async_senders[node] = AsyncSender(context)
 
@@ -245,6 +249,7 @@ class Primary:
             self._log_progress = self.durable, now
             return None
         self._replicas.tick(now)
+        self._announcer.tick(now)
         self.pending.tick(now)
         if self._should_fail_over_for_disk_stall(now):
             return self.on_failed(
@@ -311,7 +316,9 @@ class Primary:
         elif self._replicas.missing and not self.checkpoints.dirty:
             self._held.append((touched, proceed))
             self._replicas.reconcile_in_sync_set()
-        else:
+        elif not self._announcer.announce(
+            touched, self.checkpoints.cover, partial(self.before_change, touched, proceed)
+        ):
             self._log_intent(touched, proceed)
 
     def _log_intent(self, touched: Sequence[Touched], proceed: Callback) -> None:

@@ -58,6 +58,7 @@ from hasys.directories.protocol.messages import (
     Unchanged,
     chunk_records,
 )
+from hasys.directories.protocol.provisional_records import DeferredRecords
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
@@ -107,6 +108,7 @@ class ReceiverSession:
         self._replica = owner.replica
         self._objects = owner.replica.objects
         self.located = LocatedObjects(self._objects)
+        self._deferred = DeferredRecords(owner.replica)
         self._resync: ResyncReceiver | None = None
         """The resync in progress, if any."""
         self._helper: ResyncReceiver | None = None
@@ -191,6 +193,7 @@ class ReceiverSession:
         if self._open:
             self._open = False
             self._queue.clear()
+            self._deferred.settle()
             self.located.clear()
             if self._async_receiver is not None and self._owner.is_active(self):
                 self._async_receiver.pause()
@@ -282,7 +285,8 @@ class ReceiverSession:
             case IntentRecords(records):
                 if resync is not None:
                     resync.mark_mismatches_for_backup(verification_mismatches.mismatched_ids(records))
-                log.add(records, self._pause_until_callback())
+                if resync is not None or not self._deferred.defer(records):
+                    log.add(records, self._pause_until_callback())
             case Flush(id, data_only):
                 sync = partial(self._objects.fsync, id, data_only, partial(self.flushed, number))
                 self._apply_or_report_failure(number, (IntentRecord(id),), sync)
@@ -474,6 +478,7 @@ class ReceiverSession:
             if backups := self._resync.finish_and_empty_staging(self._replica.metadata_store.metadata.line):
                 self._owner.on_backup(backups)
             self._resync = None
+        self._deferred.settle()
         self._replica.log.open(message.checkpoint)
         if self._mismatches:  # a resync reads only the segments since the newest checkpoint
             self._replica.log.add(tuple(self._mismatches), lambda: None)

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-from hasys.directories.protocol import messages
+from hasys.directories.protocol import messages, provisional_records
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
@@ -86,12 +86,13 @@ class ReplicaSet:
         on_failed: Callable[[str], None],
         is_app_waiting: Callable[[], bool],
         on_required_updated: Callable[[], None],
+        settle_log: Callable[[], None],
     ) -> None:
         """Create the set without any connected replica.
 
         ``nodes`` are all nodes of the group. ``on_failed`` is called if a checkpoint cannot be flushed to the local
         disk. ``is_app_waiting`` returns whether the application has outstanding requests. ``on_required_updated`` is
-        called after the required replicas have been recomputed.
+        called after the required replicas have been recomputed. ``settle_log`` settles the provisional records.
         """
         self.peers: dict[str, Peer] = {}
         self.missing: frozenset[str] = frozenset()
@@ -113,6 +114,7 @@ class ReplicaSet:
         self._on_event = on_event
         self._is_app_waiting = is_app_waiting
         self._on_required_updated = on_required_updated
+        self._settle_log = settle_log
         self._last_contact: dict[str, float] = {}
         """The time since which each node has been unreachable."""
         self._backoff = ResyncBackoff(limits.initial_backoff)
@@ -296,8 +298,14 @@ class ReplicaSet:
         """Return the newest common checkpoint and the records of everything that may differ, including known
         mismatches.
         """
-        common, records = peer.records_since_common_checkpoint(self._replica.log)
+        self._settle_log()
+        common, records = peer.records_since_common_checkpoint(self._replica)
         return common, [*records, *self._mismatches.get(peer.node, ())] if common else []
+
+    def local_records_since(self, name: bytes) -> list[IntentRecord]:
+        """Return the records of the local log since the named checkpoint, with the provisional ones resolved."""
+        self._settle_log()
+        return provisional_records.resolve({self._replica.node: self._replica.log.records_since(name)})
 
     def _record_verification_mismatches(self, peer: Peer, verifier: Verifier) -> None:
         """Remember what a verification has found.
@@ -470,6 +478,7 @@ class ReplicaSet:
                     peer, replace(message, resync_failures=peer.failure_count) if peer is resynced else message
                 )
 
+        self._settle_log()
         self._stream.number += 1
         return self.checkpoints.open(self.id_generator.max_id(), broadcast)
 
@@ -516,7 +525,7 @@ class ReplicaSet:
         """Send the retained log segments to a replica whose resync is about to finish."""
         for checkpoint in self._remote_checkpoints():
             self._stream.send_to_receiver(peer, messages.OpenSegment(checkpoint))
-            for records in messages.chunk_records(tuple(self._replica.log.records_since(checkpoint.name))):
+            for records in messages.chunk_records(self.local_records_since(checkpoint.name)):
                 self._stream.send_to_receiver(peer, records)
 
     def _send_retained_segment_names(self, peer: Peer) -> None:
