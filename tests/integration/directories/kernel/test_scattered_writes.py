@@ -14,7 +14,7 @@ from tests.support.directories.environment import Node, create_environment, fsyn
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
-PAGE_BYTES = 4096
+PAGE_BYTES = 64 << 10
 OFFSETS = [2 * i * EXTENT_BYTES + PAGE_BYTES for i in range(2 * BUSY_REGION_MISSES - 8)]
 
 
