@@ -306,6 +306,7 @@ nav:
           - development/decisions/0083-preparing-a-standby.md
           - development/decisions/0084-proof-of-protection.md
           - development/decisions/0085-generated-units.md
+          - development/decisions/0086-provisional-records.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
