@@ -75,6 +75,7 @@ class AttributeHandlers:
             if valid & SetattrFlag.SIZE:
                 if mtime is None and self._context.connection.write_back:  # Only the kernel changes the time.
                     mtime = self._tree.stat(node).st_mtime_ns
+                self._context.disk.record_write(node)  # The rest of the last page is filled with zeros.
                 os.truncate(target, size)
                 if valid & SetattrFlag.KILL_SUIDGID and isinstance(target, int):
                     clear_setid_bits(target, self._tree.get_or_assign_id(node), before)

@@ -90,8 +90,8 @@ class FileHandlers:
 
         def apply() -> ChangeResult:
             fd = self._tree.open(node)
+            self._disk.record_write(node)  # A call that fails may have changed a part of the range.
             fs_syscalls.allocate(fd, mode, offset, length)
-            self._disk.record_write(node)
             stat = os.fstat(fd)
             # Unlike a write, this request does not say whether the caller may keep the setuid and setgid bits.
             mode_changes = clear_setid_bits(fd, id, stat) if uid else ()

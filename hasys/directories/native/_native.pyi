@@ -68,6 +68,9 @@ class Requests:
 class Syncs(AsyncFsync):
     """A replacement for :class:`hasys.directories.fuse.async_fsync.AsyncFsync` that runs fsync in threads."""
 
+    def count_failures(self) -> int:
+        """Wait for the fsyncs that are running, and return how many have ever failed. Any thread may call this."""
+
 def handle_events(
     loop: EventLoop,
     epoll_fd: int,

@@ -29,7 +29,9 @@ typedef struct {
     PyObject_HEAD
     int event_fd, threads, idle, queued, closing;
     pthread_mutex_t lock;
-    pthread_cond_t work_available;
+    pthread_cond_t work_available, job_finished;
+    uint64_t last_ticket, failures;
+    uint64_t running[MAX_THREADS];     /* The tickets of the fsyncs in progress, and 0 in the unused slots. */
     Queue todo, done;
     pthread_t thread_ids[MAX_THREADS];
 } Syncs;
@@ -58,10 +60,17 @@ static void *run_worker(void *object)
             break;
         self->todo.first = job->next;
         self->queued--;
+        uint64_t *slot = self->running;
+        while (*slot)
+            slot++;
+        *slot = ++self->last_ticket;
         pthread_mutex_unlock(&self->lock);
         job->error = (job->data_only ? fdatasync(job->fd) : fsync(job->fd)) < 0 ? errno : 0;
         close(job->fd);
         pthread_mutex_lock(&self->lock);
+        *slot = 0;
+        self->failures += job->error != 0;
+        pthread_cond_broadcast(&self->job_finished);
         int was_empty = self->done.first == NULL;
         enqueue(&self->done, job);
         if (was_empty)
@@ -91,6 +100,7 @@ static PyObject *syncs_new(PyTypeObject *type, PyObject *arguments, PyObject *ke
         return NULL;
     pthread_mutex_init(&self->lock, NULL);
     pthread_cond_init(&self->work_available, NULL);
+    pthread_cond_init(&self->job_finished, NULL);
     self->event_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
     if (self->event_fd < 0 || add_thread(self) == 0) {
         PyErr_SetFromErrno(PyExc_OSError);
@@ -203,6 +213,23 @@ static PyObject *syncs_done(PyObject *object, PyObject *unused)
     return failed ? NULL : Py_NewRef(Py_None);
 }
 
+static PyObject *syncs_count_failures(PyObject *object, PyObject *unused)
+{
+    Syncs *self = (Syncs *)object;
+    uint64_t failures;
+    (void)unused;
+    Py_BEGIN_ALLOW_THREADS
+    pthread_mutex_lock(&self->lock);
+    uint64_t last_ticket = self->last_ticket;
+    for (int i = 0; i < MAX_THREADS; i++)
+        while (self->running[i] && self->running[i] <= last_ticket)
+            pthread_cond_wait(&self->job_finished, &self->lock);
+    failures = self->failures;
+    pthread_mutex_unlock(&self->lock);
+    Py_END_ALLOW_THREADS
+    return PyLong_FromUnsignedLongLong(failures);
+}
+
 static PyObject *syncs_fd(PyObject *object, void *unused)
 {
     (void)unused;
@@ -212,6 +239,7 @@ static PyObject *syncs_fd(PyObject *object, void *unused)
 static PyMethodDef methods[] = {
     {"begin", syncs_begin, METH_VARARGS, "Start an fsync. The caller may close the descriptor at once."},
     {"done", syncs_done, METH_NOARGS, "Run the callbacks of the completed fsyncs."},
+    {"count_failures", syncs_count_failures, METH_NOARGS, "Wait for the running fsyncs, and count all failed ones."},
     {"close", syncs_close, METH_NOARGS, "Wait for the outstanding fsyncs and stop the threads."},
     {NULL, NULL, 0, NULL},
 };

@@ -216,6 +216,7 @@ class DiskStore:
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
         directory = self._require_node(parent)
+        self._writeback.require_full_sync()  # The file is closed at once.
         with self._translating_errors():
             try:
                 return self._bulk.create_file(directory, validate_entry_name(name), state, data)
@@ -371,6 +372,10 @@ class DiskStore:
         """Record that the FUSE file system has written to a file directly."""
         self._writeback.record_write(node)
 
+    def enable_selective_sync(self, count_failed_fsyncs: Callable[[], int], *, is_synced: bool) -> None:
+        """See :meth:`hasys.directories.storage.writeback.Writeback.enable_selective_sync`."""
+        self._writeback.enable_selective_sync(count_failed_fsyncs, is_synced=is_synced)
+
     def sync(self, on_done: Callable[[str], None]) -> None:
         self._writeback.sync(on_done)
 
@@ -390,6 +395,8 @@ class DiskStore:
 
     def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
         with self._translating_errors():
+            if backup_label:  # The preserved files leave the tree, and may have unsynced data.
+                self._writeback.require_full_sync()
             return self._staging.clear(backup_label, original_paths)
 
     def reserve_space_for_backup(self) -> None:
@@ -429,6 +436,8 @@ class DiskStore:
     def _translate_error(self, error: OSError) -> ApplyError:
         if error.errno in DISK_FAILURE_ERRNOS:
             self._on_failed(f"{DISK_ERROR_PREFIX}: {error.strerror}")
+        if error.errno != errno.ENOENT:
+            self._writeback.require_full_sync()  # A write may have failed partway, before it was recorded.
         kind = NoSpaceError if error.errno in (errno.ENOSPC, errno.EDQUOT) else ApplyError
         return kind(f"{DISK_ERROR_PREFIX}: {error.strerror}")
 

@@ -271,6 +271,12 @@ class OpenReplica:
         """The descriptors of the writable directories, by name."""
         return self._roots
 
+    def enable_selective_sync(self, count_failed_fsyncs: Callable[[], int]) -> None:
+        """Let checkpoints leave out the data of other programs. Call this once all outside changes are logged."""
+        is_synced = self._is_unchanged_since_checkpoint()
+        for disk in self.disks.values():
+            disk.enable_selective_sync(count_failed_fsyncs, is_synced=is_synced)
+
     def record_lag(self) -> None:
         """Record on the node's own disk how far the replica lags, or remove that record if it does not lag."""
         metadata = self.metadata_file.metadata

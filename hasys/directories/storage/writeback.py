@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import Protocol, TypeVar
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import Node, Tree
+from hasys.directories.storage import selective_sync
 
 T = TypeVar("T")
 _MAX_RETAINED_FDS = 1000
@@ -24,6 +28,17 @@ class Executor(Protocol):
         """See :meth:`hasys.directories.fuse.event_loop.EventLoop.fsync`."""
 
 
+@dataclass(slots=True)
+class _Sync:
+    """A sync whose result has not been reported yet."""
+
+    on_done: Callable[[str], None]
+    files: list[int]
+    """Descriptors of the written files, which this sync closes."""
+    is_selective: bool
+    is_done: bool = False
+
+
 class Writeback:
     """Tracks the unsynced files of one replicated directory."""
 
@@ -35,13 +50,32 @@ class Writeback:
         """Opened before any write, so that syncfs(2) reports every write-back error on it."""
         self.written: dict[Node, int] = {}
         """The files written since the last sync, each with the modification time that it must get, or 0 to keep its
-        own.
+        own. Whatever changes the data of another file must call :meth:`require_full_sync`.
         """
         self._retained_fds: list[int] = []
         """Written files that stay open until the next sync, because the kernel reports an error to those that had the
         file open.
         """
+        self._count_failed_fsyncs: Callable[[], int] | None = None
+        """None unless syncs may be selective."""
+        self._needs_full_sync = True
+        self._syncs: deque[_Sync] = deque()
+        self._error = ""
+        """The first error of any sync. Later syncs no longer have the file that failed, so they report it too."""
         tree.on_close = self._on_close
+
+    def enable_selective_sync(self, count_failed_fsyncs: Callable[[], int], *, is_synced: bool) -> None:
+        """Sync only this directory's changes from now on, if the file system allows that.
+
+        ``is_synced`` means that no earlier worker or other program has left unsynced data. For the callback, see
+        :func:`hasys.directories.storage.selective_sync.sync`.
+        """
+        if selective_sync.is_supported(self._tree.device):
+            self._count_failed_fsyncs, self._needs_full_sync = count_failed_fsyncs, not is_synced
+
+    def require_full_sync(self) -> None:
+        """Make the next sync cover the whole file system, because files that are not tracked may have unsynced data."""
+        self._needs_full_sync = True
 
     def close(self) -> None:
         """Close the descriptors without syncing."""
@@ -65,19 +99,40 @@ class Writeback:
             fs_syscalls.set_times(b"/proc/self/fd/%d" % node.file, None, mtime)
 
     def sync(self, on_done: Callable[[str], None]) -> None:
-        """Start to flush all earlier changes to disk."""
+        """Start to flush all earlier changes to disk. Syncs complete in the order of the calls."""
+        sync = _Sync(on_done, self._retained_fds, self._count_failed_fsyncs is not None and not self._needs_full_sync)
         for node in list(self.written):
             self.apply_primary_mtime(node)
+            if sync.is_selective and node.file is not None and node.name is not None:
+                try:
+                    sync.files.append(os.dup(node.file))
+                except OSError:  # No descriptor is left.
+                    sync.is_selective = False
         self.written.clear()
-        retained, self._retained_fds = self._retained_fds, []
+        self._retained_fds, self._needs_full_sync = [], False
+        self._syncs.append(sync)
+        job = partial(_call_capturing_error, partial(self._run_sync, sync))
+        self._executor.run_in_thread(job, partial(self._on_synced, sync))
 
-        def job() -> str:
-            error = _call_capturing_error(lambda: fs_syscalls.sync_file_system(self._syncfs_fd))
-            for fd in retained:
-                os.close(fd)
-            return error
+    def _run_sync(self, sync: _Sync) -> None:
+        """Flush the changes, in a thread. Raises ``OSError``."""
+        sync.is_selective = (
+            sync.is_selective
+            and self._count_failed_fsyncs is not None
+            and selective_sync.is_cheaper_than_syncfs(len(sync.files))
+            and selective_sync.sync(self._syncfs_fd, sync.files, self._count_failed_fsyncs)
+        )
+        if not sync.is_selective:
+            fs_syscalls.sync_file_system(self._syncfs_fd)
 
-        self._executor.run_in_thread(job, on_done)
+    def _on_synced(self, sync: _Sync, error: str) -> None:
+        if sync.is_selective and not error and (error := selective_sync.take_writeback_error(sync.files)):
+            self._on_failed(error)  # At once, because the application's next fsync no longer gets this error.
+        if sync.files:
+            self._executor.run_in_thread(partial(selective_sync.close_all, sync.files), lambda _: None)
+        sync.is_done, self._error = True, self._error or error
+        while self._syncs and self._syncs[0].is_done:
+            self._syncs.popleft().on_done(self._error)
 
     def fsync(self, node: Node, data_only: bool, on_done: Callable[[str], None]) -> None:
         """Start to flush one file or directory. Its modification time is not applied for ``data_only``."""

@@ -376,6 +376,8 @@ class Worker:
         if self._exiting:
             return
         opened.write_tracker.record_read_only_mount_active()
+        if not native.DISABLED_REASON and isinstance(self._loop.syncs, native.extension.Syncs):
+            opened.enable_selective_sync(self._loop.syncs.count_failures)
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
         self._receiver.replicated_id = self._replicated_id_file.id
