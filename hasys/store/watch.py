@@ -39,6 +39,22 @@ ObjectPredicate: TypeAlias = Callable[[pb.Object], bool]
 """An additional condition that an object must meet."""
 
 
+@dataclass(slots=True)
+class _RetainedChange:
+    """An :class:`ObjectChange` in the history, with its log index."""
+
+    index: int
+    type: WatchResponse.Type.ValueType
+    ref: Ref
+    encoded: bytes
+    parsed: pb.Object | None
+    """Kept only for the latest batch, which every watcher reads, because it takes many times the encoded size."""
+
+    @property
+    def object(self) -> pb.Object:
+        return pb.Object.FromString(self.encoded) if self.parsed is None else self.parsed
+
+
 @dataclass(frozen=True, slots=True)
 class _WatchFilter:
     """The selection criteria of one watcher."""
@@ -52,7 +68,7 @@ class _WatchFilter:
     _has_object: dict[Ref, bool] = field(default_factory=dict)
     """With a label selector: whether the watcher has each object, where that differs from ``is_resumed``."""
 
-    def _matches(self, change: ObjectChange) -> bool:
+    def _matches(self, change: _RetainedChange) -> bool:
         ref: Ref = change.ref
         if self.kinds and ref.kind not in self.kinds:
             return False
@@ -68,7 +84,7 @@ class _WatchFilter:
             self._has_object[ref_of(obj)] = True
         return True
 
-    def change_type(self, change: ObjectChange) -> WatchResponse.Type.ValueType | None:
+    def change_type(self, change: _RetainedChange) -> WatchResponse.Type.ValueType | None:
         """Return the type with which the watcher sees the change, or None if it is filtered out.
 
         An object that stops matching the labels appears as DELETED.
@@ -101,8 +117,7 @@ class WatchHub:
         history_bytes: int = MAX_HISTORY_BYTES,
     ) -> None:
         self._machine = machine
-        self._history: deque[tuple[int, ObjectChange, int]] = deque()
-        """Each change with its log index and encoded size."""
+        self._history: deque[_RetainedChange] = deque()
         self._limit = history
         self._limit_bytes = history_bytes
         self._bytes = 0
@@ -140,13 +155,16 @@ class WatchHub:
             self.end_all(msg("store_watch.snapshot_installed", "the state was replaced by a snapshot"))
             return
         for change in changes:
-            size = change.object.ByteSize()
-            self._history.append((index, change, size))
-            self._bytes += size
+            encoded = change.object.SerializeToString()
+            self._history.append(_RetainedChange(index, change.type, change.ref, encoded, change.object))
+            self._bytes += len(encoded)
+            if len(self._history) > MAX_BATCH_CHANGES:
+                self._history[-MAX_BATCH_CHANGES - 1].parsed = None
         self._next_position += len(changes)
         while len(self._history) > self._limit or self._bytes > self._limit_bytes:
-            self._oldest_version, _, size = self._history.popleft()
-            self._bytes -= size
+            oldest = self._history.popleft()
+            self._oldest_version = oldest.index
+            self._bytes -= len(oldest.encoded)
         self._wake_waiters()
 
     def _wake_waiters(self) -> None:
@@ -191,8 +209,8 @@ class WatchHub:
         Resumed watches are recent, so search from the end.
         """
         position = self._next_position
-        for index, _, _ in reversed(self._history):
-            if index <= version:
+        for change in reversed(self._history):
+            if change.index <= version:
                 break
             position -= 1
         return position
@@ -265,14 +283,14 @@ class WatchHub:
         version before the command.
         """
         response, size, complete = WatchResponse(), 0, True
-        for index, change, change_size in islice(self._history, position - self.first_position, None):
+        for change in islice(self._history, position - self.first_position, None):
             if len(response.changes) >= MAX_BATCH_CHANGES or size > BATCH_BYTES:
-                complete = index != version
+                complete = change.index != version
                 break
-            position, version = position + 1, index
+            position, version = position + 1, change.index
             if (change_type := selector.change_type(change)) is not None:
                 response.changes.add(type=change_type, object=change.object)
-                size += change_size
+                size += len(change.encoded)
         response.resource_version = version if complete else version - 1
         return position, version, response
 

@@ -135,6 +135,21 @@ async def test_history_is_bounded_in_bytes() -> None:
     assert await take(hub.watch(start=29), 1) == [(ADDED, "g29")]
 
 
+async def test_old_changes_are_retained_only_in_encoded_form() -> None:
+    """A parsed object takes many times its encoded size, which is all that the limit in bytes counts."""
+    log = CommandLog()
+    hub = WatchHub(log.machine)
+    log.must_put(group("first"))
+    start = log.machine.revision
+    log.must_put(group())
+    old = log.machine.get(GROUP)
+    references = sys.getrefcount(old)
+    log.must_put(*(group(f"g{number}") for number in range(watch.MAX_BATCH_CHANGES)))
+    assert sys.getrefcount(old) == references - 1
+    response = await anext(hub.watch(["Group"], "web", start))
+    assert [change.object for change in response.changes] == [old]
+
+
 async def test_snapshot_restore_ends_watches_and_resets_history() -> None:
     log = CommandLog()
     hub = WatchHub(log.machine)
