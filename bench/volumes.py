@@ -25,7 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from statistics import median
 
-from bench.directories import MIB, sequential_write_rate, synced_write_rate
+from bench.directories import MIB, create_rate, sequential_write_rate, synced_write_rate
 from bench.failover import describe_host, format_table
 from hasys.directories import control_protocol
 from hasys.directories.paths import control_socket_path
@@ -52,6 +52,8 @@ anyio.run(ReplicationListener(Path(sys.argv[1])).serve, [sys.argv[2]], int(sys.a
 """
 WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
     "4 KiB, each with fdatasync": ("/s", lambda d: synced_write_rate(d, 1, 150)),
+    "4 KiB, each with fdatasync, 8 writers": ("/s", lambda d: synced_write_rate(d, 8, 100)),
+    "new small files, without fsync": ("/s", lambda d: create_rate(d, 300)),
     "128 KiB, fsync after 32 MiB": ("MB/s", lambda d: sequential_write_rate(d, 128 << 10, 32 * MIB, synced=True) / 1e6),
     "1 MiB, fsync after 32 MiB": ("MB/s", lambda d: sequential_write_rate(d, MIB, 32 * MIB, synced=True) / 1e6),
 }
