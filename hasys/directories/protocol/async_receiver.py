@@ -6,7 +6,6 @@ file. Applying the batch therefore needs no other node, and is repeated after a 
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -129,7 +128,7 @@ class AsyncReceiver:
         """Apply a complete batch that an earlier worker left in the spool, and discard anything else."""
         if not self._spool.sealed:
             return self._spool.clear()
-        (last,) = deque(self._spool.read(), maxlen=1) or (None,)
+        last = self._spool.last_message()
         metadata = self._replica.metadata_store.metadata
         if not isinstance(last, CommitBatch) or last.generation < metadata.floor:
             return self._spool.clear()  # a newer primary has used this replica since

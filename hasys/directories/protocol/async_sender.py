@@ -413,7 +413,7 @@ class AsyncSender:
         if count < self._unspooled_count:
             return self._abort_batch("")  # the unspooled messages were lost and cannot be repeated
         self.phase = BatchPhase.SENDING
-        self._unsent = islice(self._context.spool.read(), count - self._unspooled_count, None)
+        self._unsent = self._context.spool.read(count - self._unspooled_count)
         return None
 
     def _send_next_spooled_messages(self) -> int:

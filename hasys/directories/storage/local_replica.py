@@ -88,6 +88,22 @@ def read_lag(data_dir: Path, group: str) -> ReplicaLag | None:
     return lag
 
 
+def _write_lag(file: Path, lag: ReplicaLag | None) -> None:
+    if lag is None:
+        file.unlink(missing_ok=True)
+    else:
+        ensure_private_directory(file.parent)
+        replace_file(file, dataclass_json.encode(lag))
+
+
+def _try_write_lag(file: Path, lag: ReplicaLag | None) -> bool:
+    try:
+        _write_lag(file, lag)
+    except OSError:  # A full system disk is no failure of the replica.
+        return False
+    return True
+
+
 def lag_file(data_dir: Path, group: str) -> Path:
     """Return the path of the file that records how far this replica lags."""
     return marker_file(data_dir, group).with_suffix(".site")
@@ -157,6 +173,8 @@ class OpenReplica:
                 self._migrate_metadata(marker.path or self._metadata_path, self._roots[directories[0].name])
             last_record = _last_metadata_write_ns(f"{self._metadata_path}/{METADATA_DIR}")
             self._metadata_writer = MetadataWriter(loop, on_failed)
+            self._background_writer = MetadataWriter(loop, on_failed)
+            """Does the work that must not delay the write-intent log, for which the application waits."""
             self._open_metadata(directories, self._metadata_writer, undo)
             layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
             self.write_tracker = sole_writer_tracking.WriteTracker(
@@ -277,7 +295,7 @@ class OpenReplica:
         for disk in self.disks.values():
             disk.enable_selective_sync(count_failed_fsyncs, is_synced=is_synced)
 
-    def record_lag(self) -> None:
+    def record_lag(self, *, in_background: bool = False) -> None:
         """Record on the node's own disk how far the replica lags, or remove that record if it does not lag."""
         metadata = self.metadata_file.metadata
         mixed = metadata.joining or metadata.modified
@@ -289,11 +307,14 @@ class OpenReplica:
         if lag == self._lag:
             return
         self._lag, file = lag, lag_file(Path(self.settings.data_dir), self.settings.group)
-        if lag is None:
-            file.unlink(missing_ok=True)
+        if in_background:
+            self._background_writer.submit(lambda: partial(_try_write_lag, file, self._lag), self._on_lag_written)
         else:
-            ensure_private_directory(file.parent)
-            replace_file(file, dataclass_json.encode(lag))
+            _write_lag(file, lag)
+
+    def _on_lag_written(self, has_succeeded: bool) -> None:
+        if not has_succeeded:
+            self._lag = ReplicaLag(until=-1)  # No replica has this lag, so the next call writes the file again.
 
     def incoming_spool(self) -> SpoolFile:
         """Return the spool for batches from another site. It leaves half of the free space for applying them."""
@@ -304,7 +325,7 @@ class OpenReplica:
 
         It leaves most of the free space to the application.
         """
-        return SpoolFile(self._metadata_fd, f"round-{node}", self._metadata_writer, 0.1, MAX_SPOOL_BYTES)
+        return SpoolFile(self._metadata_fd, f"round-{node}", self._background_writer, 0.1, MAX_SPOOL_BYTES)
 
     def stall_detectors(self) -> Sequence[DiskStallDetector]:
         """Return a stall detector for each disk that holds one of the directories."""

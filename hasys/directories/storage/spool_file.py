@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+from bisect import bisect_right
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import cast
 
 from hasys.directories.protocol.environment_interfaces import Callback
@@ -34,8 +37,16 @@ class SpoolFile:
         self._share, self._max_bytes = share, max_bytes
         self._checked_size = 0
         self._fd = -1
-        with suppress(FileNotFoundError):
-            os.unlink(self._temp_name, dir_fd=dir_fd)  # it is unknown how much of an unsealed spool is on disk
+        self._count = 0
+        self._index = [(0, 0)]
+        """The number and the offset of one message in each chunk that this process has written."""
+        self._last_message: ToReceiver | None = None
+        with suppress(FileNotFoundError):  # it is unknown how much of an unsealed spool is on disk
+            unsealed = os.open(self._temp_name, os.O_PATH | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
+            try:
+                os.unlink(self._temp_name, dir_fd=dir_fd)
+            finally:
+                writer.submit(lambda: partial(self._remove, unsealed, False), lambda _: None)
         with suppress(FileNotFoundError):
             self._fd = os.open(name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
             self.size = os.fstat(self._fd).st_size
@@ -67,13 +78,25 @@ class SpoolFile:
                     parts[0] = parts[0][count:]
         except OSError:  # the disk is full
             return False
+        self._count += 1
         if self.size - self._checked_size < _CHUNK_BYTES:
             return True
         self._checked_size = self.size
+        self._index.append((self._count, self.size))
         return self.free_bytes() >= 0
 
-    def read(self) -> Iterator[ToReceiver]:
-        decoder, offset = FrameDecoder(), 0
+    def read(self, start: int = 0) -> Iterator[ToReceiver]:
+        number, offset = self._index[bisect_right(self._index, start, key=lambda entry: entry[0]) - 1]
+        return islice(self._read_from(offset), start - number, None)
+
+    def last_message(self) -> ToReceiver | None:
+        """Return the last message of a sealed spool. The first call reads the whole file, so make it in a thread."""
+        if self.sealed and self._last_message is None:
+            (self._last_message,) = deque(self.read(), maxlen=1) or (None,)
+        return self._last_message
+
+    def _read_from(self, offset: int) -> Iterator[ToReceiver]:
+        decoder = FrameDecoder()
         while offset < self.size and self._fd >= 0:
             buffer = decoder.get_buffer(_CHUNK_BYTES)
             size = os.preadv(self._fd, [buffer[:_CHUNK_BYTES]], offset)
@@ -100,6 +123,7 @@ class SpoolFile:
             os.unlink(self._temp_name, dir_fd=self._dir_fd)
         job = partial(self._remove, self._fd, self.sealed)
         self._fd, self.size, self._checked_size, self.sealed = -1, 0, 0, False
+        self._count, self._index, self._last_message = 0, [(0, 0)], None
         return self._writer.submit(lambda: job, lambda _: on_done())
 
     def _remove(self, fd: int, was_sealed: bool) -> None:

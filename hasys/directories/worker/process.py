@@ -21,12 +21,14 @@ from hasys.directories.control_protocol import Role, Settings, State, ToWorker
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.paths import control_socket_path, handoff_socket_path
 from hasys.directories.protocol.receiver import Receiver
+from hasys.directories.protocol.wire import Malformed
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
+from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
 from hasys.directories.worker.exclusion_overrides import (
     ExclusionsByDirectory,
@@ -159,15 +161,15 @@ class Worker:
         if self._receiver is not None and self._receiver.async_receiver is not None:
             self._receiver.async_receiver.retry_failed_batch()
             self._apply_batch()
-            self._record_lag()
+            self._record_lag(in_background=True)
         self._report_state()
         self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
 
-    def _record_lag(self) -> None:
+    def _record_lag(self, *, in_background: bool = False) -> None:
         """Record how far the replica lags. If the other site is lost, no other node may be left to report that."""
         opened, async_receiver = self._opened, self._receiver.async_receiver if self._receiver is not None else None
         if opened is not None and async_receiver is not None and not async_receiver.is_applying:
-            opened.record_lag()
+            opened.record_lag(in_background=in_background)
 
     def _apply_batch(self) -> None:
         """Apply a batch from another site step by step, and then carry out a deferred start."""
@@ -357,7 +359,7 @@ class Worker:
         Only then may the watermark, the time up to which changes count as made by hasys, pass that change.
         """
         resume = partial(
-            self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._start_receiving(opened)
+            self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._open_spool(opened)
         )
         if finding is None:
             return resume()
@@ -371,7 +373,16 @@ class Worker:
         except OSError as e:
             return self._retry_opening_replica(e)
 
-    def _start_receiving(self, opened: OpenReplica) -> None:
+    def _open_spool(self, opened: OpenReplica) -> None:
+        spool = opened.incoming_spool()
+
+        def read_batch() -> None:
+            with suppress(OSError, Malformed):  # The receiver reads it again and gets the error.
+                spool.last_message()
+
+        self._run_open_step_in_thread(read_batch, lambda _: self._start_receiving(opened, spool))
+
+    def _start_receiving(self, opened: OpenReplica, spool: SpoolFile) -> None:
         self._check_read_only_views()  # The view may have disappeared during the inspection.
         if self._exiting:
             return
@@ -379,7 +390,7 @@ class Worker:
         if not native.DISABLED_REASON and isinstance(self._loop.syncs, native.extension.Syncs):
             opened.enable_selective_sync(self._loop.syncs.count_failures)
         self._error = ""
-        self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
+        self._receiver = Receiver(opened.replica, self._on_incarnation_ended, spool)
         self._receiver.replicated_id = self._replicated_id_file.id
         self._receiver.on_backup = self._on_resync_backup_created
         self._receiver.on_divergence = self._report_divergence

@@ -54,8 +54,11 @@ class FakeSpoolFile:
         self._storage.messages.append(message)
         return self.free_bytes() >= 0
 
-    def read(self) -> Iterator[ToReceiver]:
-        return iter(tuple(self._storage.messages))
+    def read(self, start: int = 0) -> Iterator[ToReceiver]:
+        return iter(self._storage.messages[start:])
+
+    def last_message(self) -> ToReceiver | None:
+        return next(reversed(self._storage.messages), None)
 
     def seal(self, on_done: Callback) -> None:
         self._storage.sealed = True

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -46,6 +47,18 @@ def test_sealed_batch_is_available_to_the_next_worker(directory_fd: int, tmp_pat
     ]
     reopened.clear()
     assert os.listdir(tmp_path) == []
+
+
+def test_resuming_does_not_read_what_was_already_sent(directory_fd: int) -> None:
+    spool = open_spool(directory_fd)
+    for _ in range(2):
+        spool.clear()
+        assert all(spool.add(Written(ID, number, bytes(300_000))) for number in range(30))
+    for start in range(31):
+        assert [message.offset for message in spool.read(start)] == list(range(start, 30))
+    with patch("os.preadv", wraps=os.preadv) as read:
+        next(spool.read(29))
+    assert read.call_count == 1
 
 
 def test_unsealed_batch_is_discarded(directory_fd: int, tmp_path: Path) -> None:
