@@ -78,7 +78,7 @@ class DiskStore:
             AttributesChanged: self._set_attributes,
             XattrChanged: self._set_xattr,
         }
-        self._staging = StagingDirectory(tree, executor)
+        self._staging = StagingDirectory(tree, executor, self._writeback.sync_in_background)
         self.excluded_file_backup = ExcludedFileBackup(tree)
 
     def close(self) -> None:

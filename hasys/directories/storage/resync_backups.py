@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import DIRECTORY, METADATA_NAME, Node, Tree
@@ -21,6 +22,8 @@ _TRASH_PREFIX = "gone"
 """The name prefix of entries that are waiting to be deleted."""
 _SPARE = "spare"
 """An empty directory that replaces ``aside`` when that becomes a backup. A full disk has no space to create one."""
+_MAX_INLINE_PATHS = 100
+"""A backup with more objects gets its layout in a thread, because the application already waits for this replica."""
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
@@ -30,7 +33,9 @@ class StagingDirectory:
     At the end of the resync, they are either deleted or preserved as a backup.
     """
 
-    def __init__(self, tree: Tree, executor: Executor) -> None:
+    def __init__(self, tree: Tree, executor: Executor, run_and_sync: Callable[[Callable[[], None]], None]) -> None:
+        """Open the directory. ``run_and_sync`` runs a job in a thread, and delays later syncs until it is on disk."""
+        self._run_and_sync = run_and_sync
         self._tree = tree
         self._executor = executor
         self._open()
@@ -69,8 +74,11 @@ class StagingDirectory:
             with suppress(FileNotFoundError):
                 os.rename(_SPARE, "aside", src_dir_fd=metadata_fd, dst_dir_fd=metadata_fd)
             if backup_label:
-                backups = restore_backup_layout(metadata_fd, name, original_paths)
+                is_large = len(original_paths) > _MAX_INLINE_PATHS
+                backups = restore_backup_layout(metadata_fd, name, {} if is_large else original_paths)
                 os.fsync(metadata_fd)  # the quarantine is about to refer to this name
+                if is_large:
+                    self._run_and_sync(partial(self._restore_layout, name, dict(original_paths)))
         finally:
             os.close(metadata_fd)
         self._tree.unref(staging)
@@ -83,6 +91,13 @@ class StagingDirectory:
             self._open()
         self._empty_trash()
         return backups
+
+    def _restore_layout(self, backup_name: str, original_paths: Mapping[bytes, bytes]) -> None:
+        metadata_fd = os.open(self._metadata_path(""), _DIRECTORY_FLAGS)
+        try:
+            restore_backup_layout(metadata_fd, backup_name, original_paths)
+        finally:
+            os.close(metadata_fd)
 
     def create_spare_backup_directory(self) -> None:
         """Create the spare directory that lets a backup be made on a full disk, if it is missing.

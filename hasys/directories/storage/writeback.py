@@ -36,6 +36,7 @@ class _Sync:
     files: list[int]
     """Descriptors of the written files, which this sync closes."""
     is_selective: bool
+    prepare: Callable[[], object]
     is_done: bool = False
 
 
@@ -98,9 +99,13 @@ class Writeback:
             self.written[node] = 0
             fs_syscalls.set_times(b"/proc/self/fd/%d" % node.file, None, mtime)
 
-    def sync(self, on_done: Callable[[str], None]) -> None:
-        """Start to flush all earlier changes to disk. Syncs complete in the order of the calls."""
-        sync = _Sync(on_done, self._retained_fds, self._count_failed_fsyncs is not None and not self._needs_full_sync)
+    def sync(self, on_done: Callable[[str], None], prepare: Callable[[], object] = lambda: None) -> None:
+        """Start to flush all earlier changes to disk. Syncs complete in the order of the calls.
+
+        ``prepare`` runs first in the same thread, and may change names outside the tree.
+        """
+        is_selective = self._count_failed_fsyncs is not None and not self._needs_full_sync
+        sync = _Sync(on_done, self._retained_fds, is_selective, prepare)
         for node in list(self.written):
             self.apply_primary_mtime(node)
             if sync.is_selective and node.file is not None and node.name is not None:
@@ -116,6 +121,7 @@ class Writeback:
 
     def _run_sync(self, sync: _Sync) -> None:
         """Flush the changes, in a thread. Raises ``OSError``."""
+        sync.prepare()
         sync.is_selective = (
             sync.is_selective
             and self._count_failed_fsyncs is not None
@@ -153,9 +159,9 @@ class Writeback:
             self.sync_in_background()
         return True
 
-    def sync_in_background(self) -> None:
+    def sync_in_background(self, prepare: Callable[[], object] = lambda: None) -> None:
         """Start a sync that no request waits for. An error fails the replica."""
-        self.sync(lambda error: self._on_failed(error) if error else None)
+        self.sync(lambda error: self._on_failed(error) if error else None, prepare)
 
 
 def _call_capturing_error(call: Callable[[], object]) -> str:

@@ -19,6 +19,7 @@ from hasys.directories.protocol.storage_interfaces import DigestDepth
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.resync_backups import remove_tree
 from tests.support.directories.inline_loop import InlineLoop
+from tests.support.directories.manual_loop import ManualLoop
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
 DIRECTORY, FILE, NEW = b"d" * 16, b"f" * 16, b"n" * 16
@@ -48,6 +49,19 @@ def test_ordinary_resync_deletes_replicated_files_and_backs_up_foreign_ones(disk
     assert _backed_up_files(tmp_path) == {"uploads/photo": b"foreign"}
     assert disk.has_backup(directory)
     assert disk.is_empty()
+
+
+def test_large_backup_gets_its_layout_in_a_thread_before_the_next_sync_completes(tmp_path: Path) -> None:
+    loop, seen = ManualLoop(), []
+    disk = DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), loop)
+    for number in range(200):
+        (tmp_path / f".hasys/aside/{number}").touch()
+    disk.clear_staging("line", {b"%d" % number: b"mail/%d" % number for number in range(200)})
+    assert "0" in _backed_up_files(tmp_path)
+    disk.sync(lambda _: seen.extend(_backed_up_files(tmp_path)))
+    loop.pending.reverse()
+    loop.run()
+    assert set(seen) == {f"mail/{number}" for number in range(200)}
 
 
 def test_backup_directory_can_be_deleted_while_its_objects_are_in_use(disk: DiskStore, tmp_path: Path) -> None:
