@@ -94,6 +94,7 @@ def test_writes_to_a_busy_region_append_to_no_log(write_back: bool) -> None:
 
 def test_rare_writes_get_no_provisional_record() -> None:
     world = _world(())
+    world.nodes["n1"].disk.sync_seconds = 1.0  # No checkpoint empties the log before it is examined.
     for extent in WARM_UP + ANNOUNCED:
         _write(world, [extent])
         assert _extents_to_compare(world) == {extent}

@@ -6,6 +6,7 @@ The number in a test's name is the number under which the design flaw was record
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -16,6 +17,7 @@ from hasys.directories.protocol.storage_interfaces import TouchedRange
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Drop, apply_change, initial_set
 from tests.proofs import proves
+from tests.sim.directories.connections import Endpoint
 from tests.sim.directories.mutations import MUTATIONS
 from tests.sim.directories.scripted import ScriptedWorld
 from tests.support.messages import has_message, pattern
@@ -248,10 +250,13 @@ def test_17_full_replica_is_dropped_without_an_application_error() -> None:
     world = ScriptedWorld()
     world.create("f")
     world.nodes["n2"].disk.full = True
-    world.create("g")
+    world.partitions.add(frozenset(world.nodes))  # The next connection would clear the reason.
+    with patch.object(Endpoint, "fail_after"):  # The end of this one must not overtake the reason either.
+        world.create("g")
     assert world.history.branch.confirmed
     assert set(world.members()) == {"n1"}
     assert world.app().primary.replica_drop_reason("n2") == "no space left"
+    world.partitions.clear()
     world.nodes["n2"].disk.full = False
     world.wait_until_in_sync(60)
     assert world.compare_replicas()

@@ -178,14 +178,23 @@ def test_failover_to_the_differing_replica_keeps_the_other_version(count: int) -
     assert (world.read_text("d/f", "n1"), world.backup_text("n1")) == ("the rot!", SMALL_TEXT)
 
 
-def test_ordinary_resync_keeps_only_a_file_that_replication_did_not_create() -> None:
+@pytest.mark.parametrize("found_by", ["its name", "its directory", "a verification"])
+def test_ordinary_resync_keeps_only_a_file_that_replication_did_not_create(found_by: str) -> None:
     world = _cluster()
     world.nodes["n2"].crash()
     _plant(world, "n2", b"extra", b"mine")
     world.run(3)
     world.remove("d/f")
     world.write("busy", "new!")
+    if found_by == "its name":
+        world.create("d/extra")
+    elif found_by == "its directory":
+        world.move_group("n1")  # The next primary does not know which names have changed.
     world.nodes["n2"].boot()
+    if found_by == "a verification":
+        world.wait_until_in_sync()
+        world.run(1)
+        world.app().primary.start_verification()
     _recover(world)
     assert world.backup_text("n2") == "mine"
 

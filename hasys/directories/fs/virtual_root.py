@@ -24,7 +24,14 @@ from hasys.directories.protocol.changes import (
     Renamed,
 )
 from hasys.directories.protocol.object_diff import digest
-from hasys.directories.protocol.storage_interfaces import ApplyError, DigestDepth, DirEntry, Location, ObjectState
+from hasys.directories.protocol.storage_interfaces import (
+    ApplyError,
+    DigestDepth,
+    DirEntry,
+    Fingerprints,
+    Location,
+    ObjectState,
+)
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.model.coded_messages import msg
 
@@ -88,6 +95,11 @@ class VirtualRoot:
             return [name for id, (name, _) in self._roots.items() if id not in self._hidden]
         return self._store_with_object(directory).list_names(directory, directories_only)
 
+    def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
+        if directory == ROOT:
+            return [name for name in names if name in self.list_names(ROOT)]
+        return self._store_with_object(directory).existing_names(directory, names)
+
     def entries(
         self,
         directory: ObjectId,
@@ -131,9 +143,30 @@ class VirtualRoot:
     def seek_data(self, id: ObjectId, offset: int) -> int:
         return self._store_with_object(id).seek_data(id, offset)
 
-    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        if directory != ROOT:
-            self._store_with_object(directory).prefetch(directory, names)
+    def read_data_ahead(self, id: ObjectId, ranges: Sequence[tuple[int, int]], on_done: Callable[[], None]) -> None:
+        self._store_for_reading(id).read_data_ahead(id, ranges, on_done)
+
+    def read_layout_ahead(
+        self, id: ObjectId, ranges: Sequence[tuple[int, int]], blocks: int, on_done: Callable[[], None]
+    ) -> None:
+        self._store_for_reading(id).read_layout_ahead(id, ranges, blocks, on_done)
+
+    def read_entries_ahead(
+        self, directory: ObjectId, names: Sequence[bytes], with_data: bool, on_done: Callable[[], None]
+    ) -> None:
+        self._store_for_reading(directory).read_entries_ahead(directory, names, with_data, on_done)
+
+    def list_ahead(
+        self, directory: ObjectId, directories_only: bool, on_done: Callable[[list[bytes] | None], None]
+    ) -> None:
+        if directory == ROOT:
+            return on_done(sorted(self.list_names(ROOT)))
+        return self._store_for_reading(directory).list_ahead(directory, directories_only, on_done)
+
+    def fingerprint_entries(
+        self, directory: ObjectId, names: Sequence[bytes], on_done: Callable[[Fingerprints | None], None]
+    ) -> None:
+        self._store_for_reading(directory).fingerprint_entries(directory, names, on_done)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         return None if directory == ROOT else self._store_with_object(directory).read_small_file(directory, entry)
@@ -222,6 +255,10 @@ class VirtualRoot:
         raise ApplyError(
             msg("directory_replica.object_missing", "object {id} does not exist on this replica", id=id.hex())
         )
+
+    def _store_for_reading(self, id: ObjectId) -> DiskStore:
+        """Return the store that has an object. Any other store completes a read of it without doing anything."""
+        return next((disk for disk in self._disks if id in disk.tree.ids), self._disks[0])
 
     def _store_with_entry(self, directory: ObjectId, name: bytes) -> DiskStore:
         """Return the store that has a directory entry.

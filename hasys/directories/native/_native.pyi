@@ -81,6 +81,12 @@ def handle_events(
 ) -> None:
     """Wait for events and call their handlers, until a callback or a timer is due or the loop has been stopped."""
 
+def fingerprints(directory: int, names: list[bytes], birth_time: int, /) -> list[tuple[bytes, bytes]]:
+    """Return the result of ``ObjectStore.fingerprint_entries``."""
+
+def load_entries(directory: int, names: list[bytes], max_size: int, /) -> None:
+    """Read the inodes of these entries into the kernel's cache, and the data of files of up to ``max_size`` bytes."""
+
 def entries(
     directory: int,
     names: list[bytes],

@@ -30,7 +30,7 @@ typedef struct {
     Digest hash;
 } ScannedFile;
 
-static char read_buffer[SMALL_FILE_BYTES];  /* All calls come from one thread. */
+static char read_buffer[SMALL_FILE_BYTES];  /* Only the event loop's thread hashes data. */
 
 static int is_private_xattr(const char *name)
 {
@@ -216,4 +216,111 @@ PyObject *scan_entries(PyObject *module, PyObject *arguments)
             Py_CLEAR(entries);
     }
     return entries;
+}
+
+/* Read an entry's inode and extended attributes. If its data is wanted, start to read that, and return
+   a descriptor; otherwise return -1. The name may change at any time, so it is opened only as a path at first. */
+static int start_loading(int directory, const char *name, long long max_size)
+{
+    char path[32], byte;
+    struct stat info;
+    int fd = -1, entry = openat(directory, name, O_PATH | O_NOFOLLOW | O_CLOEXEC);
+    if (entry < 0)
+        return -1;
+    snprintf(path, sizeof path, "/proc/self/fd/%d", entry);
+    if (fstat(entry, &info) == 0 && info.st_blocks) {  /* Without blocks, the inode holds everything. */
+        if (S_ISREG(info.st_mode) && info.st_size && info.st_size <= max_size)
+            fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC | O_NOATIME);
+        if (fd >= 0) {
+            posix_fadvise(fd, 0, 0, POSIX_FADV_WILLNEED);
+            flistxattr(fd, NULL, 0);
+        } else if (!S_ISLNK(info.st_mode) || readlinkat(entry, "", &byte, 1) >= 0)
+            listxattr(path, NULL, 0);
+    }
+    close(entry);
+    return fd;
+}
+
+/* load_entries(directory, names, max_size). It runs in several threads at once. */
+PyObject *load_entries(PyObject *module, PyObject *arguments)
+{
+    int directory, fds[BATCH_FILES];
+    long long max_size;
+    PyObject *list;
+    const char *names[BATCH_FILES];
+    char data[1 << 15];
+    (void)module;
+    if (!PyArg_ParseTuple(arguments, "iO!L", &directory, &PyList_Type, &list, &max_size))
+        return NULL;
+    for (Py_ssize_t first = 0, count = PyList_Size(list); first < count; first += BATCH_FILES) {
+        int size = count - first < BATCH_FILES ? (int)(count - first) : BATCH_FILES;
+        for (int i = 0; i < size; i++)
+            if ((names[i] = PyBytes_AsString(PyList_GetItem(list, first + i))) == NULL)
+                return NULL;
+        Py_BEGIN_ALLOW_THREADS
+        for (int i = 0; i < size; i++)
+            fds[i] = start_loading(directory, names[i], max_size);
+        for (int i = 0; i < size; i++) {
+            if (fds[i] < 0)
+                continue;
+            long long left = max_size;
+            while (left > 0 && read(fds[i], data, sizeof data) == (ssize_t)sizeof data)
+                left -= (long long)sizeof data;
+            close(fds[i]);
+        }
+        Py_END_ALLOW_THREADS
+    }
+    return Py_NewRef(Py_None);
+}
+
+typedef struct {
+    const char *name;
+    char id[16], digest[8];
+    Py_ssize_t id_size;                /* 0 if the entry has no fingerprint. */
+} Fingerprint;
+
+static void compute_fingerprint(int directory, uint64_t birth, Fingerprint *result)
+{
+    ScannedFile file = {.name = result->name};
+    scan_file(directory, DEPTH_ATTRIBUTES, 0, &file);
+    if (file.fd >= 0)
+        close(file.fd);
+    if (!file.ordinary || file.xattr_size != 24 || get_be(file.xattr + 16, 8) != (file.info.st_ino ^ birth)
+        || (S_ISREG(file.info.st_mode) && file.info.st_nlink > 1))
+        return;
+    memcpy(result->id, file.xattr, sizeof result->id);
+    result->id_size = sizeof result->id;
+    digest_update(&file.hash, result->id, sizeof result->id);
+    digest_update(&file.hash, result->name, strlen(result->name));
+    digest_final(&file.hash, result->digest);
+}
+
+/* fingerprints(directory, names, birth). It also runs in several threads at once. */
+PyObject *fingerprint_entries(PyObject *module, PyObject *arguments)
+{
+    int directory, failed = 0;
+    unsigned long long birth;
+    PyObject *names;
+    (void)module;
+    if (!PyArg_ParseTuple(arguments, "iO!K", &directory, &PyList_Type, &names, &birth))
+        return NULL;
+    Py_ssize_t count = PyList_Size(names);
+    Fingerprint *results = PyMem_Calloc((size_t)count, sizeof *results);
+    if (results == NULL)
+        return PyErr_NoMemory();
+    for (Py_ssize_t i = 0; !failed && i < count; i++)
+        failed = (results[i].name = PyBytes_AsString(PyList_GetItem(names, i))) == NULL;
+    PyObject *list = failed ? NULL : PyList_New(count);
+    Py_BEGIN_ALLOW_THREADS
+    for (Py_ssize_t i = 0; list != NULL && i < count; i++)
+        compute_fingerprint(directory, birth, &results[i]);
+    Py_END_ALLOW_THREADS
+    for (Py_ssize_t i = 0; list != NULL && i < count; i++) {
+        PyObject *item = Py_BuildValue("NN", PyBytes_FromStringAndSize(results[i].id, results[i].id_size),
+                                       PyBytes_FromStringAndSize(results[i].digest, sizeof results[i].digest));
+        if (item == NULL || PyList_SetItem(list, i, item) < 0)
+            Py_CLEAR(list);
+    }
+    PyMem_Free(results);
+    return list;
 }

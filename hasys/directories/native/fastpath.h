@@ -32,6 +32,7 @@ enum { FILES_IDS, FILES_WRITTEN, FILES_TREE };  /* The items of an entry of Fast
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
     X(record_write) X(seen_since_tick) X(send) X(synced_at) X(unsent_bytes) X(waiting) X(watchers) \
+    X(change_map) X(record_attributes) X(record_name) \
     X(add_early) X(replies_early) X(write_back)
 #define DECLARE(name) extern PyObject *s_##name;
 NAMES(DECLARE)
@@ -129,6 +130,8 @@ void digest_update(Digest *self, const void *data, size_t size);
 void digest_final(Digest *self, char result[8]);
 
 PyObject *handle_events(PyObject *module, PyObject *arguments);
+PyObject *fingerprint_entries(PyObject *module, PyObject *arguments);
+PyObject *load_entries(PyObject *module, PyObject *arguments);
 PyObject *scan_entries(PyObject *module, PyObject *arguments);
 PyObject *pipe_receive(PyObject *self, PyObject *unused);
 PyObject *pipe_process(PyObject *self, PyObject *arguments);

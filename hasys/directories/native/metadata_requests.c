@@ -154,12 +154,25 @@ static int is_directory_logged(Requests *self, PyObject *id)
     return append_number != NULL && PyLong_AsLongLong(append_number) <= get_int_attr(self->primary, s_durable);
 }
 
-/* Return whether a change to this object needs nothing but its frame. */
+/* Return whether a change to this object needs nothing but its frame and the change map, which is always a watcher. */
 static int is_plain_stream(Requests *self, PyObject *id)
 {
     PyObject *watchers = borrow_attr(self->stream, s_watchers);
     PyObject *receivers = watchers == NULL ? NULL : borrow_attr(self->stream, s_receivers);
-    return receivers != NULL && PyTuple_Size(watchers) == 0 && can_stream_directly(self, id, receivers) > 0;
+    return receivers != NULL && PyTuple_Size(watchers) == 1 && can_stream_directly(self, id, receivers) > 0;
+}
+
+/* Tell the change map about a name in the directory `id`, or about the attributes of `id` if `name` is NULL. This
+   precedes the change, because an entry too many is harmless and a missing one is not. */
+static int map_change(Requests *self, PyObject *id, const char *name)
+{
+    PyObject *map = borrow_attr(self->stream, s_change_map);
+    PyObject *bytes = map == NULL || name == NULL ? NULL : PyBytes_FromString(name);
+    int mapped = map != NULL && (name == NULL || bytes != NULL)
+                 && succeeded(PyObject_CallMethodObjArgs(map, name ? s_record_name : s_record_attributes, id, bytes,
+                                                         NULL));
+    Py_XDECREF(bytes);
+    return mapped;
 }
 
 /* Open the directory of a request if its entries may be changed here. */
@@ -328,7 +341,7 @@ static int set_attributes(Requests *self, const struct fuse_in_header *header, c
     struct stat info;
     PyObject *parent = find_open_node(node, &object) ? borrow_attr(node, s_parent) : NULL;
     if (parent == NULL || parent == Py_None || !is_directory_logged(self, borrow_attr(parent, s_id))
-        || !is_plain_stream(self, object.id) || !start_frames(self, &frames)
+        || !is_plain_stream(self, object.id) || !map_change(self, object.id, NULL) || !start_frames(self, &frames)
         || !change_attributes(object.fd, in, &info))
         return 0;
     put_attributes(&frames, object.id, &info, 1, (in->valid & FATTR_ATIME) != 0);
@@ -383,7 +396,8 @@ static int create(Requests *self, const struct fuse_in_header *header, const cha
 {
     OpenNode parent;
     Frames frames;
-    if (!open_parent(self, header, &parent) || !has_no_default_acl(&parent) || !start_frames(self, &frames))
+    if (!open_parent(self, header, &parent) || !has_no_default_acl(&parent) || !start_frames(self, &frames)
+        || !map_change(self, parent.id, name))
         return 0;
     struct stat info, parent_info;
     int fd, created;
@@ -424,7 +438,7 @@ static int remove_name(Requests *self, const struct fuse_in_header *header, cons
     Frames frames;
     struct stat info;
     if (name == NULL || !open_parent(self, header, &parent) || !open_entry(self->tree, &parent, name, &entry)
-        || !start_frames(self, &frames))
+        || !map_change(self, parent.id, name) || !start_frames(self, &frames))
         return 0;
     start_frame(&frames, REMOVED, parent.id);
     put_bytes(&frames, name, strlen(name));

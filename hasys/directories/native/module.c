@@ -68,6 +68,8 @@ size_t pwrite_all(int fd, const char *data, size_t size, off_t offset)
 
 static PyMethodDef functions[] = {
     {"entries", scan_entries, METH_VARARGS, "See Bulk.entries."},
+    {"fingerprints", fingerprint_entries, METH_VARARGS, "See ObjectStore.fingerprint_entries."},
+    {"load_entries", load_entries, METH_VARARGS, "See background_reads.read_entries."},
     {"handle_events", handle_events, METH_VARARGS, "Repeat EventLoop._handle_events until the loop has other work."},
     {NULL, NULL, 0, NULL},
 };

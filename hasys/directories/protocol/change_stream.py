@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from hasys.directories.protocol.change_map import ChangeMap
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed, Written
 from hasys.directories.protocol.connected_replica_state import Peer
 from hasys.directories.protocol.intent_cache import ancestor_locations
@@ -34,8 +35,9 @@ class ChangeStream:
         self.receivers: tuple[Peer, ...] = ()
         self.located: set[ObjectId] = set()
         """The objects whose location has been sent to every receiver."""
-        self.watchers: tuple[ChangeWatcher, ...] = ()
-        """The watchers that track changes for asynchronous replicas."""
+        self.change_map = ChangeMap(objects)
+        self.watchers: tuple[ChangeWatcher, ...] = (self.change_map,)
+        """The change map, followed by the watchers that track changes for asynchronous replicas."""
         self._objects = objects
 
     def add_watcher(self, watcher: ChangeWatcher) -> None:
@@ -69,10 +71,9 @@ class ChangeStream:
                 self.locate(change.id)
         else:
             self._send_referenced_locations(change)
-            if type(change) is Renamed:
-                for peer in receivers:
-                    if peer.join is not None:
-                        peer.join.on_rename(change)
+            for peer in receivers:
+                if peer.join is not None:
+                    peer.join.on_change(change)
         frame = pack(change, self.number)
         for peer in receivers:
             if peer.async_sender is not None and type(change) is Written:

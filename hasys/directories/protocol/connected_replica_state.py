@@ -119,6 +119,8 @@ class Peer:
     sent_generation: int = 0
     """The generation of the in-sync set that was last sent to the replica."""
     failure_count: int = 0
+    flags: int = 0
+    """The :class:`hasys.directories.protocol.messages.ReplyFlag` bits of the handshake."""
     incarnation: str = ""
     timeline: str = ""
     inconsistent: bool = False

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import IntEnum
+from enum import IntEnum, IntFlag
 from typing import TypeAlias
 
 from hasys.directories.protocol.changes import Change, ObjectId
@@ -185,6 +185,22 @@ class Listing:
 
 
 @dataclass(frozen=True, slots=True)
+class PartialListing:
+    """Like ``Listing``, but it says nothing about the names that it does not mention. The reply is ``ListingReply``."""
+
+    directory: ObjectId
+    step: ListingStep
+    depth: DigestDepth
+    entries: tuple[tuple[bytes, ObjectId, bytes], ...]
+    absent: tuple[bytes, ...]
+    """Names that do not exist in the directory."""
+
+    def as_listing(self) -> Listing:
+        """Return the complete listing of a directory that would have only the mentioned names."""
+        return Listing(self.directory, self.step, self.depth, self.entries, first=True, more=False)
+
+
+@dataclass(frozen=True, slots=True)
 class PutObject:
     """A request to give an object this state and this name."""
 
@@ -208,6 +224,59 @@ class CompareBlock:
     size: int
     digest: bytes
     """The digest of the range, or empty if the range is a hole."""
+
+
+@dataclass(frozen=True, slots=True)
+class CompareParts:
+    """A request to compare ranges of a file part by part. The reply is ``PartsReply``."""
+
+    id: ObjectId
+    ranges: tuple[tuple[int, int], ...]
+    """The start and the end of each range."""
+    part_size: int
+    digests: bytes
+    """The 16-byte digests of all parts, in order."""
+
+
+@dataclass(frozen=True, slots=True)
+class CompareEntries:
+    """A request to compare a range of the names that ``ListAhead`` has read. The reply is ``EntriesReply``."""
+
+    directory: ObjectId
+    index: int
+    """The position of the first fingerprint among all those of the directory."""
+    after: bytes
+    last: bytes | None
+    """The range has the names above ``after`` up to this one, or up to the end if it is None."""
+    fingerprints: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ReadDataAhead:
+    """A request to load ranges of a file into the cache. The reply is ``ReadAheadDone``."""
+
+    number: int
+    id: ObjectId
+    ranges: tuple[tuple[int, int], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ReadEntriesAhead:
+    """A request to load entries of a directory into the cache. The reply is ``ReadAheadDone``."""
+
+    number: int
+    directory: ObjectId
+    names: tuple[bytes, ...]
+    with_data: bool
+    """Whether the data of small files is loaded too."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListAhead:
+    """A request to read the names of a directory for its next ``Listing``. The reply is ``ReadAheadDone``."""
+
+    number: int
+    directory: ObjectId
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,6 +334,15 @@ class Ping:
 
 
 # ---- from the receiver
+
+
+class ReplyFlag(IntFlag):
+    """The bits of the sequence number in the frame of a ``HelloReply``. Earlier releases send 0, and ignore it."""
+
+    EXTENDED_RESYNC = 1
+    """The receiver understands ``PartialListing``, ``CompareParts``, ``CompareEntries`` and ``ReadAheadRequest``."""
+    SAME_PRIMARY = 2
+    """The replica is on the primary's timeline, and its last primary was on the same node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -340,6 +418,35 @@ class CompareReply:
 
 
 @dataclass(frozen=True, slots=True)
+class PartsReply:
+    """The reply to ``CompareParts``."""
+
+    id: ObjectId
+    part_size: int
+    different: tuple[tuple[int, int], ...]
+    """The start and the end of each run of parts that differ."""
+
+
+@dataclass(frozen=True, slots=True)
+class EntriesReply:
+    """The reply to ``CompareEntries``."""
+
+    directory: ObjectId
+    unmatched: tuple[int, ...]
+    """The positions of the primary's fingerprints that the receiver does not have."""
+    surplus: tuple[bytes, ...]
+    """The receiver's names whose fingerprints the primary does not have."""
+    has_failed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ReadAheadDone:
+    """The reply to the ``ReadAheadRequest`` with the same ``number``, also if the read has failed."""
+
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
 class BatchProgress:
     """The reply to ``BeginBatch``."""
 
@@ -364,6 +471,8 @@ class ReplicaFailed:
     reason: str
 
 
+ReadAheadRequest: TypeAlias = ReadDataAhead | ReadEntriesAhead | ListAhead
+ResyncReply: TypeAlias = ListingReply | CompareReply | PartsReply | EntriesReply | ReadAheadDone
 ToReceiver: TypeAlias = (
     Change
     | Hello
@@ -380,6 +489,10 @@ ToReceiver: TypeAlias = (
     | Listing
     | PutObject
     | CompareBlock
+    | PartialListing
+    | CompareParts
+    | CompareEntries
+    | ReadAheadRequest
     | BeginBatch
     | FullListing
     | AbsentNames
@@ -398,8 +511,7 @@ ToPrimary: TypeAlias = (
     | Flushed
     | CheckpointDurable
     | SetStored
-    | ListingReply
-    | CompareReply
+    | ResyncReply
     | BatchProgress
     | Alive
     | ReplicaFailed

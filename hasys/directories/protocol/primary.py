@@ -273,6 +273,10 @@ class Primary:
         timed_out = without_progress >= self.limits.disk_timeout or waited >= MAX_BUSY_DISK_WAIT_SECONDS
         return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
 
+    def set_step_scheduler(self, schedule: Callback) -> None:
+        """Set the function that schedules a call of :meth:`run_background_step` after a thread has finished a read."""
+        self._replicas.schedule_step = schedule
+
     def run_background_step(self, under_load: bool = False) -> bool:
         """Do one step of each resync, verification and batch. Steps are smaller with ``under_load``.
 

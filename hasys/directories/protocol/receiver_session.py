@@ -14,9 +14,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol, cast, get_args
 
-from hasys.directories.protocol import verification_mismatches
+from hasys.directories.protocol import read_ahead, verification_mismatches
 from hasys.directories.protocol.async_receiver import AsyncReceiver
+from hasys.directories.protocol.block_resync import differing_parts
 from hasys.directories.protocol.changes import Allocated, AttributesChanged, Change, Created, Written
+from hasys.directories.protocol.entry_filter import compare_entries
 from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord, LocalReplica, PeerConnection
 from hasys.directories.protocol.failed_change_dirty_records import affected_records, extent_record
 from hasys.directories.protocol.messages import (
@@ -29,6 +31,8 @@ from hasys.directories.protocol.messages import (
     CheckpointDurable,
     CommitBatch,
     CompareBlock,
+    CompareEntries,
+    CompareParts,
     CompareReply,
     ExclusionsInUse,
     Flush,
@@ -38,14 +42,21 @@ from hasys.directories.protocol.messages import (
     Hello,
     HelloReply,
     IntentRecords,
+    ListAhead,
     Listing,
     ListingReply,
     ListingStep,
     Located,
     MergeSegment,
     OpenSegment,
+    PartialListing,
+    PartsReply,
     Ping,
     PutObject,
+    ReadAheadDone,
+    ReadDataAhead,
+    ReadEntriesAhead,
+    ReplyFlag,
     SegmentsDurable,
     SetChanged,
     SetStored,
@@ -58,6 +69,7 @@ from hasys.directories.protocol.messages import (
     Unchanged,
     chunk_records,
 )
+from hasys.directories.protocol.name_snapshots import NameSnapshots
 from hasys.directories.protocol.provisional_records import DeferredRecords
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
@@ -112,6 +124,7 @@ class ReceiverSession:
         self._resync: ResyncReceiver | None = None
         """The resync in progress, if any."""
         self._helper: ResyncReceiver | None = None
+        self._snapshots = NameSnapshots(self._objects)
         self._open = True
         self._paused = False
         """Whether a disk write has to complete before the next message is processed."""
@@ -149,7 +162,9 @@ class ReceiverSession:
             self._dispatch(number, message)
 
     def can_use_fast_path(self) -> bool:
-        """Return whether no message is queued and neither a resync nor a batch is in progress."""
+        """Return whether no message is queued and no resync, batch or listing is in progress."""
+        if self._snapshots.open:
+            return False
         return self._open and not self._paused and not self._queue and self._resync is None and not self._is_spooling()
 
     def _is_spooling(self) -> bool:
@@ -213,6 +228,8 @@ class ReceiverSession:
             self.done = number
 
     def _apply_change(self, number: int, change: Change) -> None:
+        if self._snapshots.open:
+            self._snapshots.on_change(change)
         try:
             if self._resync is not None:
                 self._resync.apply(change)
@@ -321,7 +338,7 @@ class ReceiverSession:
                     log.mark_durable(name, lambda: None)
             case Unchanged(time):
                 self._advance_replicated_until(time)
-            case Listing(step=step) if resync is not None or step == ListingStep.VERIFY:
+            case Listing(step=step) | PartialListing(step=step) if resync is not None or step == ListingStep.VERIFY:
                 self._on_directory_listing(number, resync or self._get_or_create_resync_receiver(), message)
             case PutObject(parent, _, state):
                 put = partial((resync or self._get_or_create_resync_receiver()).apply_object_state_and_name, message)
@@ -330,6 +347,13 @@ class ReceiverSession:
                 )
             case CompareBlock():
                 self._on_compare_block(number, message)
+            case CompareEntries():
+                compare_entries(self._objects, self._snapshots, message, self.send)
+            case CompareParts():
+                self._on_compare_parts(number, message)
+            case ReadDataAhead() | ReadEntriesAhead() | ListAhead():
+                on_done = partial(self.send, ReadAheadDone(message.number))
+                read_ahead.serve_request(self._objects, self._snapshots, message, on_done)
 
     def _get_or_create_resync_receiver(self) -> ResyncReceiver:
         """Return a :class:`ResyncReceiver` for use outside a resync, creating it on first use.
@@ -378,7 +402,10 @@ class ReceiverSession:
             self._diverged_from = hello.in_sync_set.writer
         for records in chunk_records(changes):
             self.send(records)
-        self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common))
+        flags, primary = ReplyFlag.EXTENDED_RESYNC, hello.in_sync_set
+        if (metadata.copies.writer, metadata.line) == (primary.writer, primary.line):
+            flags |= ReplyFlag.SAME_PRIMARY
+        self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common), flags)
 
     def _start_resync(self, message: StartResync) -> None:
         """Start a resync. The replica is marked as inconsistent before any file changes."""
@@ -412,12 +439,13 @@ class ReceiverSession:
             return False, metadata.line  # this resumes the sync of a replica that was empty
         return True, ""  # no shared log explains the differences
 
-    def _on_directory_listing(self, number: int, resync: ResyncReceiver, message: Listing) -> None:
+    def _on_directory_listing(self, number: int, resync: ResyncReceiver, request: Listing | PartialListing) -> None:
+        message = request.as_listing() if isinstance(request, PartialListing) else request
         differences: Sequence[IntentRecord] = ()
         if message.step == ListingStep.CLEAR:
             self._no_space_error = ""
         try:
-            reply = resync.handle_listing(message)
+            reply = resync.handle_listing(message, self._local_names(request))
             if message.step == ListingStep.VERIFY:
                 self._verifying = True
                 differences = verification_mismatches.build_listing_mismatch_records(self._objects, message, reply)
@@ -427,6 +455,13 @@ class ReceiverSession:
             if message.step == ListingStep.FILL:
                 self._report_failure(number, (IntentRecord(message.directory, extent_count=ALL_EXTENTS),), e)
         self._reply_after_logging_differences(reply, differences)
+
+    def _local_names(self, request: Listing | PartialListing) -> list[bytes] | None:
+        """Return the local names that a new listing covers, in descending order. Raises :class:`ApplyError`."""
+        if isinstance(request, PartialListing):
+            self._snapshots.open.pop(request.directory, None)
+            return sorted(self._objects.existing_names(request.directory, request.absent), reverse=True)
+        return self._snapshots.take(request.directory) if request.first else None
 
     def _reply_after_logging_differences(
         self, reply: ListingReply | CompareReply, differences: Sequence[IntentRecord]
@@ -457,6 +492,15 @@ class ReceiverSession:
                 self._report_failure(number, (extent_record(id, offset, offset + size),), e)
         self._reply_after_logging_differences(CompareReply(id, offset, size, same), differences)
 
+    def _on_compare_parts(self, number: int, message: CompareParts) -> None:
+        try:
+            different = differing_parts(self._objects, message)
+        except ApplyError as e:
+            different = ()  # the next pass covers these ranges
+            records = dict.fromkeys(extent_record(message.id, start, end) for start, end in message.ranges)
+            self._report_failure(number, tuple(records), e)
+        self.send(PartsReply(message.id, message.part_size, different))
+
     # ---- durability
 
     def flushed(self, number: int, error: str) -> None:
@@ -479,6 +523,7 @@ class ReceiverSession:
                 self._owner.on_backup(backups)
             self._resync = None
         self._deferred.settle()
+        self._snapshots.expire()
         self._replica.log.open(message.checkpoint)
         if self._mismatches:  # a resync reads only the segments since the newest checkpoint
             self._replica.log.add(tuple(self._mismatches), lambda: None)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from hasys.directories.protocol import messages, provisional_records
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
+from hasys.directories.protocol.change_map import KnownChanges, RemoteHistory
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
 from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
@@ -21,7 +22,7 @@ from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
-from hasys.directories.protocol.resync_sender import ResyncSender
+from hasys.directories.protocol.resync_sender import ResyncOptions, ResyncSender
 from hasys.directories.protocol.verification import Verifier
 from hasys.model import compat
 from hasys.model.coded_messages import msg
@@ -103,6 +104,7 @@ class ReplicaSet:
         self.id_generator = IdGenerator(0, bytes(4))
         """A placeholder until :meth:`begin`."""
         self.now = 0.0
+        self.schedule_step: Callable[[], None] = lambda: None
         self.async_senders: dict[str, AsyncSender] = {}
         """The senders for asynchronous replicas, by node. These replicas are not members of the in-sync set."""
         self._replica = replica
@@ -118,6 +120,7 @@ class ReplicaSet:
         self._last_contact: dict[str, float] = {}
         """The time since which each node has been unreachable."""
         self._backoff = ResyncBackoff(limits.initial_backoff)
+        self._unfinished_resyncs: dict[str, KnownChanges] = {}
         self._drop_reasons: dict[str, str] = {}
         """The reason why each replica was dropped, until it receives changes again."""
         self._mismatches: dict[str, dict[IntentRecord, None]] = {}
@@ -129,6 +132,7 @@ class ReplicaSet:
         """Start the object IDs and the checkpoints, once this node has become the primary."""
         self.id_generator = IdGenerator(self._in_sync_set.start_generation, self._random_bytes(4))
         self.checkpoints.begin()
+        self._stream.change_map.begin(self._replica.log)
 
     # ---- connections
 
@@ -176,6 +180,7 @@ class ReplicaSet:
         :meth:`reconcile_in_sync_set` decides separately whether such a replica leaves the in-sync set.
         """
         elapsed, self.now = now - self.now, now
+        self._stream.change_map.prune(self._replica.log.durable_checkpoints())
         for peer in list(self.peers.values()):
             if peer.seen_since_tick:
                 peer.last_seen, peer.seen_since_tick = now, False
@@ -233,6 +238,7 @@ class ReplicaSet:
             case messages.IntentRecords(records):
                 peer.records += records
             case messages.HelloReply():
+                peer.flags = number
                 self._on_hello_reply(peer, message)
             case messages.StaleGeneration(min_generation):
                 self.disconnect(
@@ -250,13 +256,14 @@ class ReplicaSet:
                 if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
                     peer.state = PeerState.READY
                     self._mismatches.pop(peer.node, None)
+                    self._unfinished_resyncs.pop(peer.node, None)
                     self._send_retained_segment_names(peer)
                     self.reconcile_in_sync_set()
             case messages.ApplyFailed():
                 self._on_apply_failed(peer, message)
             case messages.CompareReply() if peer.state == PeerState.ASYNC and peer.async_sender is not None:
                 peer.async_sender.on_compare_reply(message)
-            case messages.ListingReply() | messages.CompareReply() if peer.join is not None:
+            case _ if isinstance(message, messages.ResyncReply) and peer.join is not None:
                 peer.join.on_reply(message)
             case messages.BatchProgress() if peer.async_sender is not None:
                 peer.async_sender.on_received_count(message)
@@ -335,8 +342,9 @@ class ReplicaSet:
             self._stream.send_to_receiver(peer, messages.StartResync(common is None, peer.timeline != record.line))
             send, located = partial(self._stream.send_to_receiver, peer), self._stream.located
             foreign = common is None and not peer.timeline
+            options = self._resync_options(peer, common, records)
             peer.join = ResyncSender(
-                self._replica.objects, send, located, common, records, self.id_generator.max_id(), foreign
+                self._replica.objects, send, located, common, records, self.id_generator.max_id(), foreign, options
             )
             peer.state, peer.records = PeerState.RESYNCING, []
         else:
@@ -347,6 +355,23 @@ class ReplicaSet:
         peer.sent_generation = record.generation
         self._stream.send_to_receiver(peer, messages.SetChanged(record))
         return self.update_required_replicas()
+
+    def _resync_options(self, peer: Peer, common: Checkpoint | None, records: list[IntentRecord]) -> ResyncOptions:
+        """Offer the change map to a resync, unless the replica has shown differences or errors of unknown cause."""
+        options = ResyncOptions(bool(peer.flags & messages.ReplyFlag.EXTENDED_RESYNC), self.schedule_step)
+        interrupted = self._unfinished_resyncs.pop(peer.node, None)
+        has_failed = self._drop_reasons.get(peer.node, SLOW_DISK_REASON) != SLOW_DISK_REASON
+        if common is None or not options.is_extended or has_failed or self._mismatches or peer.async_sender:
+            return options
+        remote = RemoteHistory(
+            peer.records, bool(peer.flags & messages.ReplyFlag.SAME_PRIMARY), peer.inconsistent, interrupted
+        )
+        changes = self._stream.change_map.changes_since(
+            common, records, self._replica.log.records_since(common.name), remote
+        )
+        if changes is not None:
+            self._unfinished_resyncs[peer.node] = changes
+        return replace(options, changes=changes)
 
     def _resume_async_batches(self, peer: Peer, common: Checkpoint) -> None:
         """Resume batches to an asynchronous replica that has a consistent state."""
@@ -473,6 +498,7 @@ class ReplicaSet:
         """Start a checkpoint at the current stream position on all required replicas, and return its name."""
 
         def broadcast(message: messages.StartCheckpoint) -> None:
+            self._stream.change_map.open(message.checkpoint)
             for peer in self._pending.needed:
                 self._stream.send_to_receiver(
                     peer, replace(message, resync_failures=peer.failure_count) if peer is resynced else message

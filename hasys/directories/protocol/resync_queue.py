@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from stat import S_ISDIR
@@ -63,6 +63,15 @@ class ObjectWork:
     hard_linked: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class NameSelection:
+    """The names of a directory that a pass needs: these names, and possibly the result of a listing."""
+
+    names: AbstractSet[bytes] = frozenset()
+    needs_listing: bool = True
+    directories_only: bool = False
+
+
 class ResyncPlan:
     """The objects that a pass has to resync, and the paths that lead to them."""
 
@@ -84,14 +93,25 @@ class ResyncPlan:
             if record.id != ROOT:
                 self.children.setdefault((ROOT, *record.ancestors)[-1], {})[record.id] = record.name
 
-    def names_to_visit(self, objects: ObjectStore, directory: ObjectId) -> Iterable[bytes]:
-        """Return the names in a directory that may have work or lead to work."""
-        children = self.children.get(directory, {})
-        names = {name for name in children.values() if name}
+    def select_names(
+        self, directory: ObjectId, name_of: Callable[[ObjectId, ObjectId], bytes] | None = None
+    ) -> NameSelection:
+        """Select the names in a directory that may have work or lead to work.
+
+        ``name_of`` may supply a name that no record has, from the IDs of the object and the directory.
+        """
+        children = {
+            id: name or (name_of(id, directory) if name_of else b"")
+            for id, name in self.children.get(directory, {}).items()
+        }
         unknown = [id for id, name in children.items() if not name]
-        if unknown:
-            names.update(objects.list_names(directory, directories_only=all(id in self.children for id in unknown)))
-        return names
+        return NameSelection(set(children.values()) - {b""}, bool(unknown), all(id in self.children for id in unknown))
+
+    def names_to_visit(self, objects: ObjectStore, directory: ObjectId) -> Iterable[bytes]:
+        """Return the names that :meth:`select_names` selects."""
+        selection = self.select_names(directory)
+        listed = objects.list_names(directory, selection.directories_only) if selection.needs_listing else ()
+        return {*selection.names, *listed}
 
 
 @dataclass(slots=True, eq=False)
@@ -106,6 +126,10 @@ class DirectoryScan:
     compared: bool
     depth: DigestDepth
     """What the digests of the entries cover."""
+    is_new: bool = False
+    """Whether the other replica has just created the directory, and so has nothing to read."""
+    partial: bool = False
+    """Whether only the names that are known to have changed are compared."""
     names: list[bytes] | None = None
     """The names that remain to be read, in descending order. None if the directory has not been read yet."""
     awaiting_reply: list[Sequence[DirEntry]] = field(default_factory=list)
@@ -168,8 +192,13 @@ class FileTransfer:
     """The remaining ranges in reverse order, each as start, end and whether it may contain holes."""
     is_new: bool
     hard_linked: bool
+    page_batches: Iterator[list[tuple[int, int]]]
+    """The remaining runs of pages that are known to have changed, each as start and end."""
+    page_bytes_left: int
+    known_blocks: int = 0
+    """The number of further blocks for which finding the holes needs no access to the disk."""
     outstanding: int = 1
-    """The number of unanswered comparisons and unsent blocks, plus one until all ranges have been processed."""
+    """The number of reads, comparisons and unsent ranges, plus one until all ranges have been started."""
     written: bool = False
     """Whether any of its bytes were sent."""
 

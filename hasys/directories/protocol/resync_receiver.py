@@ -326,15 +326,18 @@ class ResyncReceiver:
             with suppress(ApplyError):
                 self._located.locate(id, STAGING, self._staged[id])
 
-    def handle_listing(self, message: Listing) -> ListingReply:
+    def handle_listing(self, message: Listing, local_names: list[bytes] | None = None) -> ListingReply:
         """Compare part of the primary's directory listing with the local directory, and return the reply.
 
-        The message's ``step`` selects what is done about the differences.
+        The message's ``step`` selects what is done about the differences. With the first part, ``local_names`` may
+        give the local names that the listing covers, in descending order.
 
         Raises :class:`ApplyError` if the directory is not located.
         """
         id, names = message.directory, {name: id for name, id, _ in message.entries}
-        if message.first or id not in self._cursors:
+        if local_names is not None:
+            self._cursors[id] = _ListingCursor(local_names)
+        elif message.first or id not in self._cursors:
             self._cursors[id] = _ListingCursor(sorted(self._objects.list_names(id), reverse=True))
         last = (message.entries[-1][0] if message.entries else b"") if message.more else None
         extra = [name for name in self._cursors[id].pop_names_up_to(last) if name not in names]

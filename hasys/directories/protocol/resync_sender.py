@@ -11,22 +11,30 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from dataclasses import dataclass, replace
 from stat import S_ISDIR, S_ISREG
 
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.block_resync import BlockResync
-from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed, Written
-from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
+from hasys.directories.protocol.change_map import KnownChanges, page_bytes
+from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, Change, ObjectId, Renamed, Written
+from hasys.directories.protocol.directory_reader import DirectoryReader
+from hasys.directories.protocol.entry_filter import MIN_FILTERED_NAMES, EntryFilter
+from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
 from hasys.directories.protocol.failed_change_dirty_records import affected_records
 from hasys.directories.protocol.messages import (
-    CompareReply,
+    EntriesReply,
     Listing,
     ListingReply,
     ListingStep,
+    PartialListing,
     PutObject,
+    ReadAheadDone,
+    ResyncReply,
     ToReceiver,
     chunk_records,
 )
+from hasys.directories.protocol.read_ahead import PendingRead, ReadAhead
 from hasys.directories.protocol.resync_object_location_tracker import ObjectLocations
 from hasys.directories.protocol.resync_queue import (
     ALL_EXTENTS,
@@ -37,6 +45,7 @@ from hasys.directories.protocol.resync_queue import (
     DirectoryScan,
     EntryChunk,
     FileTransfer,
+    NameSelection,
     ObjectWork,
     ResyncCounters,
     ResyncPlan,
@@ -48,9 +57,22 @@ from hasys.directories.protocol.storage_interfaces import (
     DirEntry,
     ObjectStore,
 )
+from hasys.directories.protocol.verification_mismatches import MISMATCH_MARKER
 
 ERROR_DISPLAY_SECONDS = 30.0
 """How long the status shows the last error of a resync."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResyncOptions:
+    """What a resync or a verification can use to do less work, and to do it outside the event loop."""
+
+    is_extended: bool = False
+    """Whether the other replica has announced ``ReplyFlag.EXTENDED_RESYNC``."""
+    on_ready: Callback = lambda: None
+    """Schedules the next step, after a thread has read what it needs."""
+    changes: KnownChanges | None = None
+    """The exact changes since the common checkpoint. They require ``is_extended``."""
 
 
 class ResyncSender:
@@ -67,6 +89,7 @@ class ResyncSender:
         records: Iterable[IntentRecord],
         max_id: ObjectId,
         foreign: bool = False,
+        options: ResyncOptions | None = None,
     ) -> None:
         """Prepare the first pass.
 
@@ -99,15 +122,21 @@ class ResyncSender:
         self._full_scan_next = False
         self.plan = ResyncPlan()
         self._next_records: dict[IntentRecord, None] = {}
-        self._stack: list[DirectoryScan] = []
-        """The directories that still have names to read, deepest last."""
+        options = options or ResyncOptions()
+        self._changes = options.changes
+        self._read_ahead = ReadAhead(objects, send, options.is_extended, options.on_ready)
+        self._reader = DirectoryReader(self._read_ahead, self._select_names, self._start_filter)
+        self._filters: dict[ObjectId, EntryFilter] = {}
+        self._on_ready = options.on_ready
         self._active: dict[ObjectId, DirectoryScan] = {}
-        """The directories on the stack, and those that have unfinished work."""
+        """The directories that have unread names or unfinished work."""
         self._filled: set[ObjectId] = set()
-        self._chunks: deque[EntryChunk] = deque()
-        """The chunks that the other replica has replied to, or that need no reply."""
+        self._chunks: deque[tuple[EntryChunk, PendingRead]] = deque()
+        """The chunks that the other replica has replied to, or that need no reply, with the read of their files."""
         self._pending_listings = 0
-        self._blocks = BlockResync(objects, send, self.counters, self._on_file_done)
+        self._blocks = BlockResync(
+            objects, send, self.counters, self._on_file_done, self._read_ahead, options.is_extended
+        )
         self._deferred_links: list[tuple[DirectoryScan, DirEntry]] = []
         """Missing hard links. The replica may have their objects under other names, so they wait until the end of the
         pass.
@@ -147,24 +176,36 @@ class ResyncSender:
         return DigestDepth.DATA if deep else DigestDepth.ATTRIBUTES
 
     def _push_directory_scan(self, directory: DirectoryScan) -> None:
-        self._stack.append(directory)
+        if directory.recursive:
+            self._distrust(directory.id)
+        self._reader.add(directory)
         self._active[directory.id] = directory
+
+    def _distrust(self, id: ObjectId) -> None:
+        if self._changes is not None:
+            self._changes.distrust(id)
 
     def step(self) -> int | None:
         """Do a small amount of work, and return the number of bytes sent.
 
-        Returns 0 if replies have to arrive first, and None if the resync is complete.
+        Returns 0 if replies or reads have to complete first, and None if the resync is complete.
         """
         may_request = self._pending_listings + self._blocks.pending_compares < self.window
-        sent = self._blocks.step(may_request)
+        sent = self._blocks.step(may_request, self.window)
         if sent is not None:
             return sent
-        if self._chunks:
-            return self._process_chunk(self._chunks[0])
-        if self._stack and may_request:
-            self._scan_directory(self._stack[-1])
+        if len(self._blocks) >= self.window:
+            return 0
+        if self._chunks and not self._chunks[0][1].remaining:
+            return self._process_chunk(self._chunks[0][0])
+        has_started = self._reader.start_read(self.window)
+        directory = self._reader.ready_directory()
+        if directory is not None and may_request and self._pending_listings + len(self._chunks) < self.window:
+            self._scan_directory(directory)
             return 1
-        return 0 if self._pending_listings or self._blocks.pending_compares else self._advance_pass()
+        if self._reader or self._chunks or self._pending_listings or self._blocks:
+            return int(has_started)
+        return self._advance_pass()
 
     def _advance_pass(self) -> int | None:
         """Start the next phase or the next pass. Return None if no work is left."""
@@ -243,7 +284,7 @@ class ResyncSender:
         for id in [*self._locations.hard_links, *self._pinned, *self._blocks.close(), *self._active]:
             if id != ROOT:
                 self._objects.forget(id)
-        for held in (self._locations.hard_links, self._pinned, self._active, self._stack, self._chunks):
+        for held in (self._locations.hard_links, self._pinned, self._active, self._reader, self._chunks):
             held.clear()
 
     # ---- directories ----
@@ -252,37 +293,70 @@ class ResyncSender:
         """Return whether an object was created after the common checkpoint, but before the resync started."""
         return self._first_pass and id <= self._max_id and (self._common is None or id > self._common.max_id)
 
+    def _select_names(self, directory: DirectoryScan) -> NameSelection:
+        """Decide which names of a directory this pass needs."""
+        changes = self._changes
+        changed = changes.names(directory.id) if changes is not None and directory.compared else None
+        if self._full_scan or (directory.compared and changed is None):
+            return NameSelection()
+        directory.partial = directory.compared
+        selection = self.plan.select_names(directory.id, changes.name_of if changes is not None else None)
+        return replace(selection, names=selection.names | changed) if changed else selection
+
+    def _start_filter(self, directory: DirectoryScan, names: list[bytes]) -> bool:
+        """Start to find the differing entries of a large directory, if that can replace its listings."""
+        changes, id = self._changes, directory.id
+        is_worthwhile = directory.compared and not directory.partial and len(names) >= MIN_FILTERED_NAMES
+        if changes is None or not (is_worthwhile and self._first_pass and changes.can_narrow(id)):
+            return False
+        max_id, work, children = changes.common.max_id, self.plan.work, self.plan.children
+
+        def is_needed(child: ObjectId) -> bool:
+            return child > max_id or child in work or child in children
+
+        def on_done(found: set[bytes] | None) -> None:
+            del self._filters[id]
+            if found is not None:
+                changes.set_filtered_names(id, found)
+            self._reader.resume(directory, found is not None)
+            self._on_ready()
+
+        self._filters[id] = EntryFilter(self._objects, self._send, id, names, is_needed, on_done)
+        self._filters[id].start()
+        return True
+
     def _scan_directory(self, directory: DirectoryScan) -> None:
         """Read the next chunk of a directory, and either send it for comparison or queue it for traversal."""
         first = directory.names is None
         try:
-            if directory.names is None:
-                all_names = directory.compared or self._full_scan
-                candidates = (
-                    self._objects.list_names(directory.id)
-                    if all_names
-                    else self.plan.names_to_visit(self._objects, directory.id)
-                )
-                directory.names = sorted(candidates, reverse=True)
-            names = directory.names[-self.listing_size :]
-            del directory.names[-self.listing_size :]
-            entries = self._objects.entries(directory.id, names[::-1], directory.depth)
+            names = self._reader.take_names(self.listing_size)
+            present = self._objects.existing_names(directory.id, names) if directory.partial else names
+            entries = self._objects.entries(directory.id, present, directory.depth)
         except ApplyError:  # removed in the meantime, on both replicas
-            self._stack.remove(directory)
-            directory.names = []
-            self._finish_directory(directory)
-            return
-        if not directory.names:
-            self._stack.remove(directory)
+            self._reader.remove(directory)
+            return self._finish_directory(directory)
         directory.open_chunks += 1
-        if directory.compared:
-            directory.awaiting_reply.append(entries)
-            self._pending_listings += 1
-            listed = tuple([(entry.name, entry.id, entry.digest) for entry in entries])
-            more = bool(directory.names)
-            self._send(Listing(directory.id, self._step, directory.depth, listed, first, more))
-        else:
-            self._chunks.append(EntryChunk(directory, entries))
+        if not directory.compared:
+            return self._queue_chunk(EntryChunk(directory, entries))
+        directory.awaiting_reply.append(entries)
+        self._pending_listings += 1
+        listed = tuple([(entry.name, entry.id, entry.digest) for entry in entries])
+        if directory.partial:
+            absent = tuple(sorted(set(names).difference(present)))
+            return self._send(PartialListing(directory.id, self._step, directory.depth, listed, absent))
+        return self._send(Listing(directory.id, self._step, directory.depth, listed, first, bool(directory.names)))
+
+    def _queue_chunk(self, chunk: EntryChunk) -> None:
+        """Queue a chunk for processing, and read the small files that it may send, unless its digests have."""
+        directory = chunk.directory
+        may_send = self._step == ListingStep.FILL and directory.depth != DigestDepth.DATA
+        small = [
+            entry.name
+            for entry in (chunk.entries if may_send else ())
+            if 0 < entry.size <= SMALL_FILE_BYTES
+            if entry.name in chunk.missing or self._has_work_for_object(entry.id)
+        ]
+        self._chunks.append((chunk, self._read_ahead.entries(directory.id, small, with_data=True, remote=False)))
 
     def _process_chunk(self, chunk: EntryChunk) -> int:
         """Process some entries of a chunk. Return the number of bytes sent, at least 1."""
@@ -304,11 +378,7 @@ class ResyncSender:
         return sent
 
     def _prepare_chunk(self, chunk: EntryChunk) -> None:
-        """Prefetch the small files of a chunk, and have the other replica log everything that the chunk may change."""
-        wanted = [entry for entry in chunk.entries if entry.name in chunk.missing or entry.id in self.plan.work]
-        small = [entry.name for entry in wanted if 0 < entry.size <= SMALL_FILE_BYTES]
-        if self._step == ListingStep.FILL and small:
-            self._objects.prefetch(chunk.directory.id, small)
+        """Have the other replica log everything that a chunk may change."""
         if self._common is not None and self._step == ListingStep.FILL:
             self._send_intent_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
 
@@ -352,8 +422,11 @@ class ResyncSender:
             return 0
         if entry.id in self._active or not self._locations.locate(directory.id, entry):
             return 0
-        depth = self._digest_depth(deep, compared, is_new)
-        self._push_directory_scan(DirectoryScan(entry.id, (*directory.ancestors, entry.id), deep, compared, depth))
+        is_mismatched = work is not None and any(count == MISMATCH_MARKER for _, count in work.extents)
+        depth = self._digest_depth(deep or is_mismatched, compared, is_new)
+        self._push_directory_scan(
+            DirectoryScan(entry.id, (*directory.ancestors, entry.id), deep, compared, depth, is_new)
+        )
         return 1
 
     # ---- files ----
@@ -371,15 +444,21 @@ class ResyncSender:
             missing or directory.recursive or (directory.compared and self._is_created_after_checkpoint(entry.id))
         )
         if S_ISREG(entry.mode) and (entire_file or work is not None):
-            sent = self._send_small_file(directory, entry, missing)
-            if sent:
+            extents, pages = ([(0, ALL_EXTENTS)], {}) if entire_file or work is None else self._narrow(entry.id, work)
+            has_few_changes = bool(pages) and not extents and page_bytes(pages) < entry.size
+            if not has_few_changes and (sent := self._send_small_file(directory, entry, missing)):
                 return sent
-            extents = [(0, ALL_EXTENTS)] if entire_file or work is None else work.extents
             if missing or different or work is not None:
                 self._send_object_metadata(directory, entry, missing)
-            self._queue_blocks(directory, entry, extents, missing)
+            self._queue_blocks(directory, entry, extents, missing, pages)
             return 1
         return int((missing or different or work is not None) and self._send_object_metadata(directory, entry, missing))
+
+    def _narrow(self, id: ObjectId, work: ObjectWork) -> tuple[list[tuple[int, int]], dict[int, int]]:
+        """Return the extents and the pages of a file to compare. The work of later passes is not from the log."""
+        if self._changes is None or not self._first_pass:
+            return work.extents, {}
+        return self._changes.narrow(id, work.extents)
 
     def _send_small_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> int:
         """Send a small file in one frame, and return the bytes sent.
@@ -390,6 +469,7 @@ class ResyncSender:
         if result is None:
             return 0
         state, data = result
+        self._distrust(entry.id)  # an interruption may leave it empty
         self._send(
             PutObject(directory.id, entry.name, state, missing, self._is_location_known_to_replica(entry.id), data)
         )
@@ -402,51 +482,64 @@ class ResyncSender:
             self._objects.locate(entry.id, directory.id, entry.name)
         except ApplyError:
             return False  # it was moved, and that change is replicated as usual
+        if missing:
+            self._distrust(entry.id)
         state = self._objects.get_state(entry.id)
         self._send(PutObject(directory.id, entry.name, state, missing, self._is_location_known_to_replica(entry.id)))
         self._objects.forget(entry.id)
         return True
 
     def _queue_blocks(
-        self, directory: DirectoryScan, entry: DirEntry, extents: Iterable[tuple[int, int]], is_new: bool
+        self,
+        directory: DirectoryScan,
+        entry: DirEntry,
+        extents: Iterable[tuple[int, int]],
+        is_new: bool,
+        pages: Mapping[int, int] | None = None,
     ) -> None:
         """Queue the data of a file for comparison, or for sending if the other replica has none of it."""
         if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
             size = self._objects.get_state(entry.id).attributes.size or 0
-            self._blocks.add_file(entry.id, extents, size, is_new and entry.links == 1, entry.links > 1)
+            self._blocks.add_file(entry.id, extents, pages or {}, size, is_new and entry.links == 1, entry.links > 1)
 
     def _on_file_done(self, file: FileTransfer) -> None:
         (self._objects.forget if file.hard_linked else self._locations.release)(file.id)
 
     # ---- replies and concurrent changes
 
-    def on_reply(self, message: ListingReply | CompareReply) -> None:
-        """Handle the reply to a listing or to a block comparison."""
-        if isinstance(message, CompareReply):
+    def on_reply(self, message: ResyncReply) -> None:
+        """Handle the reply to a listing, a comparison or a read."""
+        if isinstance(message, ReadAheadDone):
+            return self._read_ahead.on_reply(message.number)
+        if isinstance(message, EntriesReply):
+            return self._filters[message.directory].on_reply(message)
+        if not isinstance(message, ListingReply):
             return self._blocks.on_reply(message)
         directory = self._active.get(message.directory)
         if directory is not None and directory.awaiting_reply:
             self._pending_listings -= 1
             entries = directory.awaiting_reply.pop(0)
-            self._chunks.append(
-                EntryChunk(directory, entries, frozenset(message.missing), frozenset(message.different))
-            )
+            self._queue_chunk(EntryChunk(directory, entries, frozenset(message.missing), frozenset(message.different)))
         return None
 
-    def on_apply_failed(self, records: Iterable[IntentRecord], reason: str) -> None:
+    def on_apply_failed(self, records: Sequence[IntentRecord], reason: str) -> None:
         """Schedule the objects that the other replica could not update for the next pass.
 
         The replica either lacks an object or has it under the wrong name.
         """
         self.last_error, self._pass_failed = "" if reason == BACKED_UP_REASON else reason, True
         self._since_failure = 0.0
+        is_extensive = any(record.extent_count >= ALL_EXTENTS and not record.first_extent for record in records)
         for record in records:
+            if is_extensive:
+                self._distrust(record.id)
             try:
                 location = self._objects.location(record.id)
             except ApplyError:  # it is no longer located
                 location = None
             if location is None:
-                self._full_scan_next |= record.id != ROOT
+                # A mismatch record has a location of its own, and leads to a search if that is outdated.
+                self._full_scan_next |= record.id != ROOT and record.extent_count != MISMATCH_MARKER
                 self._next_records[record] = None
             else:
                 self._next_records[intent_cache.build_record(self._objects, location.parent)] = None
@@ -460,6 +553,12 @@ class ResyncSender:
         self._next_records[
             intent_cache.build_record(self._objects, change.id, record.first_extent, record.extent_count)
         ] = None
+
+    def on_change(self, change: Change) -> None:
+        """Take account of a concurrent change other than a write."""
+        self._read_ahead.snapshots.on_change(change)
+        if type(change) is Renamed:
+            self.on_rename(change)
 
     def on_rename(self, change: Renamed) -> None:
         """Make sure that a concurrent rename does not move unprocessed objects into a part that is already done."""

@@ -20,8 +20,13 @@ EXTENT_BYTES = 4 << 20
 """The granularity at which the write-intent log records file data."""
 BLOCK_BYTES = 1 << 20
 """The size of the blocks in which a resync compares and sends file data."""
+RESYNC_PAGE_BYTES = 1 << 12
+"""The smallest part of a block that a resync compares and sends."""
 SMALL_FILE_BYTES = 1 << 18
 """A file up to this size is compared as part of its directory listing, and is sent in one frame."""
+FINGERPRINT_BYTES = 8
+Fingerprints: TypeAlias = Sequence[tuple[ObjectId, bytes]]
+"""The ID and the fingerprint of each of some directory entries."""
 
 
 class ApplyError(HasysError):
@@ -126,6 +131,9 @@ class ObjectStore(Protocol):
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         """Return the names in a directory, excluding the replica's private files."""
 
+    def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
+        """Return those of the names that :meth:`list_names` would return, without listing the directory."""
+
     def entries(
         self,
         directory: ObjectId,
@@ -166,8 +174,38 @@ class ObjectStore(Protocol):
         none.
         """
 
-    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        """Let the disk start to read files that :meth:`read_small_file` is about to be called for."""
+    def read_data_ahead(self, id: ObjectId, ranges: Sequence[tuple[int, int]], on_done: Callable[[], None]) -> None:
+        """Load ranges of a file, each given by its start and its end, into the cache in the background.
+
+        Like the next three methods, this never raises, and always calls ``on_done``, possibly at once.
+        """
+
+    def read_layout_ahead(
+        self, id: ObjectId, ranges: Sequence[tuple[int, int]], blocks: int, on_done: Callable[[], None]
+    ) -> None:
+        """Load what :meth:`seek_data` needs for the first ``blocks`` blocks of data in these ranges."""
+
+    def read_entries_ahead(
+        self, directory: ObjectId, names: Sequence[bytes], with_data: bool, on_done: Callable[[], None]
+    ) -> None:
+        """Load the attributes of these entries and, with ``with_data``, the data of small files."""
+
+    def list_ahead(
+        self, directory: ObjectId, directories_only: bool, on_done: Callable[[list[bytes] | None], None]
+    ) -> None:
+        """Run :meth:`list_names` in the background. ``on_done`` gets the sorted names, or None after an error.
+
+        A name that changes in the meantime may be missing, obsolete or repeated.
+        """
+
+    def fingerprint_entries(
+        self, directory: ObjectId, names: Sequence[bytes], on_done: Callable[[Fingerprints | None], None]
+    ) -> None:
+        """Compute digests of the name, the ID and the attributes of entries in the background, without changing any.
+
+        An entry has an empty ID and a fingerprint of zeros if it is missing, lacks an ID, has hard links, or is unusual
+        in any other way. ``on_done`` gets None after an error, or if this store computes no fingerprints.
+        """
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         """Return the state and the data of a small file, or None if it is not one or its name now belongs to another

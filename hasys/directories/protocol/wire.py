@@ -63,6 +63,12 @@ _KINDS: Final[Mapping[int, type]] = {
     39: messages.OpenSegment,
     40: messages.SegmentsDurable,
     41: messages.ExclusionsInUse,
+    42: messages.PartialListing,
+    43: messages.CompareParts,
+    44: messages.ReadDataAhead,
+    45: messages.ReadEntriesAhead,
+    46: messages.ListAhead,
+    47: messages.CompareEntries,
     50: messages.HelloReply,
     51: messages.StaleGeneration,
     52: messages.Applied,
@@ -75,6 +81,9 @@ _KINDS: Final[Mapping[int, type]] = {
     59: messages.Alive,
     60: messages.ReplicaFailed,
     61: messages.BatchProgress,
+    65: messages.PartsReply,
+    66: messages.ReadAheadDone,
+    67: messages.EntriesReply,
 }
 
 

@@ -24,7 +24,7 @@ from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.directories.storage.writeback import Writeback
-from hasys.model.directory_exclusions import EXCLUDED, Excluded, child_exclusion
+from hasys.model.directory_exclusions import EXCLUDED, Excluded, Exclusion, child_exclusion
 
 Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
 PRIVATE_XATTRS = ("trusted.hasys.", "security.selinux")
@@ -46,21 +46,20 @@ class BulkIO:
 
     def list_names(self, directory: Node, directories_only: bool) -> Sequence[bytes]:
         """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.list_names`."""
-        if isinstance(directory.inner, Excluded):
-            return ()
-        path = b"/proc/self/fd/%d" % self._tree.open(directory)
-        if directories_only or directory.inner is not None:
-            with os.scandir(path) as entries:
-                kinds = [(entry.name, entry.is_dir(follow_symlinks=False)) for entry in entries]
-            names = [
-                name
-                for name, is_directory in kinds
-                if (is_directory or not directories_only)
-                and child_exclusion(directory.inner, name, is_directory) is not EXCLUDED
-            ]
-        else:
-            names = os.listdir(path)
-        return [name for name in names if name not in RESERVED_NAMES] if directory is self._tree.root else names
+        return replicated_names(
+            self._tree.open(directory), directory.inner, directory is self._tree.root, directories_only
+        )
+
+    def existing_names(self, directory: Node, names: Iterable[bytes]) -> Sequence[bytes]:
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.existing_names`."""
+        fd, existing = self._tree.open(directory), []
+        for name in names:
+            with suppress(FileNotFoundError):
+                is_directory = modes.S_ISDIR(os.stat(name, dir_fd=fd, follow_symlinks=False).st_mode)
+                is_reserved = directory is self._tree.root and name in RESERVED_NAMES
+                if not is_reserved and child_exclusion(directory.inner, name, is_directory) is not EXCLUDED:
+                    existing.append(name)
+        return existing
 
     def entries(
         self,
@@ -144,15 +143,6 @@ class BulkIO:
             if os.listdir(path) if stat.st_mode >> 12 == DIRECTORY else stat.st_size:
                 foreign.add(name)
         return foreign
-
-    def prefetch(self, directory: Node, names: Iterable[bytes]) -> None:
-        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.prefetch`."""
-        dir_fd = self._tree.open(directory)
-        for name in names:
-            with suppress(OSError):
-                fd = _open_noatime(dir_fd, name)
-                os.posix_fadvise(fd, 0, SMALL_FILE_BYTES, os.POSIX_FADV_WILLNEED)
-                os.close(fd)
 
     def read_small_file(self, directory: Node, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.read_small_file`."""
@@ -243,6 +233,25 @@ class BulkIO:
         id = tree.get_or_assign_id(node)
         tree.drop_if_unused(node)
         return id
+
+
+def replicated_names(directory: int, exclusion: Exclusion, is_root: bool, directories_only: bool) -> Sequence[bytes]:
+    """Return the names in a directory that are neither excluded nor reserved. Any thread may call this."""
+    if isinstance(exclusion, Excluded):
+        return ()
+    path = b"/proc/self/fd/%d" % directory
+    if directories_only or exclusion is not None:
+        with os.scandir(path) as entries:
+            kinds = ((entry.name, entry.is_dir(follow_symlinks=False)) for entry in entries)
+            names = [
+                name
+                for name, is_directory in kinds
+                if (is_directory or not directories_only)
+                and child_exclusion(exclusion, name, is_directory) is not EXCLUDED
+            ]
+    else:
+        names = os.listdir(path)
+    return [name for name in names if name not in RESERVED_NAMES] if is_root else names
 
 
 def _read_id_xattr(target: int | bytes, follow: bool) -> bytes:

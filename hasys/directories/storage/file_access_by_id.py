@@ -7,6 +7,7 @@ import os
 import stat as modes
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from hashlib import blake2b
 from types import MappingProxyType
 
@@ -20,6 +21,7 @@ from hasys.directories.fs.create_remove_rename import (
     validate_entry_name,
 )
 from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, SYMLINK, Node, Tree
+from hasys.directories.fuse.thread_pool import Threads
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import (
     STAGING,
@@ -39,11 +41,13 @@ from hasys.directories.protocol.storage_interfaces import (
     ApplyError,
     DigestDepth,
     DirEntry,
+    Fingerprints,
     IdMismatchError,
     Location,
     NoSpaceError,
     ObjectState,
 )
+from hasys.directories.storage.background_reads import BackgroundReads, read_data, read_entries, read_layout
 from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
 from hasys.directories.storage.excluded_files import ExcludedFileBackup, contains_excluded
 from hasys.directories.storage.resync_backups import StagingDirectory
@@ -61,13 +65,20 @@ DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
 class DiskStore:
     """Implements :class:`hasys.directories.protocol.storage_interfaces.ObjectStore` for one replicated directory."""
 
-    def __init__(self, tree: Tree, executor: Executor, on_failed: Callable[[str], None] = lambda _reason: None) -> None:
+    def __init__(
+        self,
+        tree: Tree,
+        executor: Executor,
+        on_failed: Callable[[str], None] = lambda _reason: None,
+        readers: Threads | None = None,
+    ) -> None:
         """Create the store. ``on_failed`` is called after a disk failure, which ends the incarnation of the replica."""
         self.tree = tree
         self._executor = executor
         self._on_failed = on_failed
         self._writeback = Writeback(tree, executor, on_failed)
         self._bulk = BulkIO(tree, self._writeback)
+        self._reads = BackgroundReads(tree, readers or executor)
         self._appliers: dict[type, Callable[..., None]] = {
             Created: self._create,
             Linked: self._link,
@@ -128,6 +139,11 @@ class DiskStore:
         parent = self._require_node(directory)
         with self._translating_errors():
             return self._bulk.list_names(parent, directories_only)
+
+    def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
+        parent = self._require_node(directory)
+        with self._translating_errors():
+            return self._bulk.existing_names(parent, map(validate_entry_name, names))
 
     def entries(
         self,
@@ -202,10 +218,28 @@ class DiskStore:
         with self._translating_errors():
             return fs_syscalls.seek_data(self.tree.open(self._require_file_node(id)), offset)
 
-    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        parent = self._require_node(directory)
-        with self._translating_errors():
-            self._bulk.prefetch(parent, names)
+    def read_data_ahead(self, id: ObjectId, ranges: Sequence[tuple[int, int]], on_done: Callable[[], None]) -> None:
+        self._reads.start(id, partial(read_data, ranges), on_done)
+
+    def read_layout_ahead(
+        self, id: ObjectId, ranges: Sequence[tuple[int, int]], blocks: int, on_done: Callable[[], None]
+    ) -> None:
+        self._reads.start(id, partial(read_layout, ranges, blocks), on_done)
+
+    def read_entries_ahead(
+        self, directory: ObjectId, names: Sequence[bytes], with_data: bool, on_done: Callable[[], None]
+    ) -> None:
+        self._reads.start(directory, partial(read_entries, names, with_data), on_done)
+
+    def list_ahead(
+        self, directory: ObjectId, directories_only: bool, on_done: Callable[[list[bytes] | None], None]
+    ) -> None:
+        self._reads.list_names(directory, directories_only, on_done)
+
+    def fingerprint_entries(
+        self, directory: ObjectId, names: Sequence[bytes], on_done: Callable[[Fingerprints | None], None]
+    ) -> None:
+        self._reads.fingerprint_entries(directory, names, on_done)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         parent = self._require_node(directory)

@@ -187,7 +187,7 @@ class OpenReplica:
             for entry in directories:
                 tree = Tree(self._roots[entry.name], [os.fsencode(path) for path in entry.exclude], root_id(entry.name))
                 tree.birth_time = self._birth_times[entry.name]
-                self.disks[entry.name] = DiskStore(tree, loop, on_failed)
+                self.disks[entry.name] = DiskStore(tree, loop, on_failed, loop.readers)
                 undo.callback(self.disks[entry.name].close)
             self.virtual_root = VirtualRoot(self.disks, on_layout_mismatch)
             self.replica = LocalReplica(

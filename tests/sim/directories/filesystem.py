@@ -34,9 +34,11 @@ from hasys.directories.protocol.changes import (
 )
 from hasys.directories.protocol.object_diff import creation_change, digest
 from hasys.directories.protocol.storage_interfaces import (
+    FINGERPRINT_BYTES,
     ApplyError,
     DigestDepth,
     DirEntry,
+    Fingerprints,
     IdMismatchError,
     Location,
     NoSpaceError,
@@ -146,6 +148,8 @@ class Disk:
         """Whether writeback fails."""
         self.sync_seconds = 0.0
         """How long a sync takes. Zero selects a random duration."""
+        self.read_seconds = 0.0
+        """The same for a read in the background."""
 
     def apply(self, *op: Any) -> None:
         self.sequence += 1
@@ -300,6 +304,10 @@ class FakeObjectStore:
         inodes, children = self.disk.tree.inodes, self._names(directory)
         return [name for name, number in children.items() if not directories_only or S_ISDIR(inodes[number].mode)]
 
+    def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
+        children = self._names(directory)
+        return [name for name in names if name in children]
+
     def entries(
         self,
         directory: ObjectId,
@@ -341,8 +349,53 @@ class FakeObjectStore:
         )
         return min(data_offsets, default=max(offset, inode.size))
 
-    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        """Do nothing, because everything is in memory."""
+    def read_data_ahead(self, id: ObjectId, ranges: Sequence[tuple[int, int]], on_done: Callable[[], None]) -> None:
+        self._after_read(on_done)
+
+    def read_layout_ahead(
+        self, id: ObjectId, ranges: Sequence[tuple[int, int]], blocks: int, on_done: Callable[[], None]
+    ) -> None:
+        self._after_read(on_done)
+
+    def read_entries_ahead(
+        self, directory: ObjectId, names: Sequence[bytes], with_data: bool, on_done: Callable[[], None]
+    ) -> None:
+        self._after_read(on_done)
+
+    def list_ahead(
+        self, directory: ObjectId, directories_only: bool, on_done: Callable[[list[bytes] | None], None]
+    ) -> None:
+        """Return the names that the directory has now, at a time when they may be outdated."""
+        try:
+            names = sorted(self.list_names(directory, directories_only))
+        except ApplyError:
+            return on_done(None)
+        return self._after_read(lambda: on_done(names))
+
+    def fingerprint_entries(
+        self, directory: ObjectId, names: Sequence[bytes], on_done: Callable[[Fingerprints | None], None]
+    ) -> None:
+        """Read the entries at some later time, and report them even later."""
+
+        def read() -> None:
+            try:
+                children = self._names(directory)
+            except ApplyError:
+                return on_done(None)
+            result = [self._fingerprint(name, children.get(name)) for name in names]
+            return self._after_read(lambda: on_done(result))
+
+        self._after_read(read)
+
+    def _fingerprint(self, name: bytes, number: int | None) -> tuple[ObjectId, bytes]:
+        if number is not None and self.disk.tree.inodes[number].id:
+            entry = self._entry(name, number, DigestDepth.ATTRIBUTES)
+            if entry.links == 1:
+                return entry.id, blake2b(entry.digest + entry.id + name, digest_size=FINGERPRINT_BYTES).digest()
+        return b"", bytes(FINGERPRINT_BYTES)
+
+    def _after_read(self, on_done: Callable[[], None]) -> None:
+        self._later(self.disk.read_seconds or self.disk.rng.choice((0.0001, 0.001, 0.02)), on_done)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         number = self._names(directory).get(entry.name, -1)

@@ -127,10 +127,10 @@ def _ignore_apply_failure(self: ReceiverSession, number: int, records: Any, erro
         _original_report_failure(self, number, records, error)
 
 
-def _send_stale_piece(self: BlockResync, id: ObjectId, offset: int, fresh: bool = False) -> int:
+def _send_stale_piece(self: BlockResync, id: ObjectId, offset: int, size: int, is_new: bool = False) -> int:
     """Read the data now, but send it only with the next piece."""
     delayed = self.__dict__.setdefault("late", [])
-    data = self._objects.read(id, offset, 8)
+    data = self._objects.read(id, offset, size)
     delayed.append(Written(id, offset, data, self._objects.get_state(id).attributes.mtime or 0))
     if len(delayed) > 1:
         self._send(delayed.pop(0))
@@ -239,7 +239,7 @@ MUTATIONS: dict[str, Mutation] = {
     "a replica that cannot apply a change leaves the set": _patcher(
         ReceiverSession, "_report_failure", _ignore_apply_failure
     ),
-    "a block is read and sent atomically": _patcher(BlockResync, "_send_block", _send_stale_piece),
+    "a block is read and sent atomically": _patcher(BlockResync, "_send_range", _send_stale_piece),
     "after a failure the present state is sent": _patcher(Primary, "resend_range", _ignore_uncertain_write),
     "fsync reaches every replica": _patcher(Primary, "flushed", _flush_only_locally),
     "nothing is acknowledged before the store's response": _patcher(InSyncSet, "request", _drop_before_response),

@@ -50,6 +50,12 @@ SIZES = {
     "LISTING_SIZE": 2,
     "LISTING_SIZE_UNDER_LOAD": 1,
     "FILES_PER_STEP": 1,
+    "RESYNC_PAGE_BYTES": BLOCK_BYTES,
+    "BLOCKS_PER_LAYOUT_READ": 3,
+    "MAX_MAP_ENTRIES": 24,
+    "MIN_FILTERED_NAMES": 2,
+    "NAMES_PER_FILTER_STEP": 2,
+    "MAX_FILTER_STEPS": 2,
     "DIRTY_PAGE_BYTES": BLOCK_BYTES,
     "MIN_HOLE_BYTES": BLOCK_BYTES,
     "ENTRY_BYTES": 1,
@@ -158,6 +164,7 @@ class Node:
             LIMITS,
             world.time_ns,
         )
+        primary.set_step_scheduler(partial(process.later, 0, partial(self.drive_resync, process, primary)))
         if world.remote_names:
             world.on_primary_created(self, primary)
             primary.configure_async_replicas(

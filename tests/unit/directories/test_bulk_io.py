@@ -183,3 +183,26 @@ def test_native_and_python_paths_return_the_same_entries(
     assert depth == DigestDepth.DATA or adopted[0] == [
         id if position % 3 else b"" for position, (id, _) in enumerate(adoptable.values())
     ]
+
+
+def test_selected_and_background_listings_omit_excluded_and_reserved_names(tmp_path: Path) -> None:
+    store = DiskStore(Tree(os.open(tmp_path, os.O_RDONLY), [b"*.pid"]), InlineLoop())
+    names = [b"%d" % number for number in range(5000)]
+    for name in (*names, b"server.pid"):
+        os.mknod(tmp_path / name.decode())
+    assert store.existing_names(ROOT, [b"1", b"server.pid", b".hasys", b"absent"]) == [b"1"]
+    results: list[list[bytes] | None] = []
+    store.list_ahead(ROOT, False, results.append)
+    store.list_ahead(FIRST_ID, False, results.append)
+    assert results == [sorted(names), None]
+
+
+def test_reading_ahead_always_ends(disk: DiskStore, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "fifo")
+    (tmp_path / "link").symlink_to("absent" * 20)
+    (tmp_path / "file").write_bytes(b"data")
+    ended: list[int] = []
+    disk.read_entries_ahead(ROOT, [b"fifo", b"link", b"file", b"absent", b"a\0"], True, lambda: ended.append(1))
+    disk.read_data_ahead(FIRST_ID, [(0, 10)], lambda: ended.append(2))
+    disk.read_data_ahead(ROOT, [(0, 10)], lambda: ended.append(3))
+    assert ended == [1, 2, 3]

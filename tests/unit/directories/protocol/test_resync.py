@@ -128,7 +128,7 @@ def test_empty_replica_is_queried_only_about_the_root_before_it_is_filled() -> N
     sender = ResyncSender(objects, sent.append, set(), None, [], NEWEST_ID)
     while not sent or not isinstance(sent[-1], Listing) or sent[-1].step == ListingStep.CLEAR:
         sender.step()
-        if isinstance(sent[-1], Listing) and sent[-1].step == ListingStep.CLEAR:
+        if sent and isinstance(sent[-1], Listing) and sent[-1].step == ListingStep.CLEAR:
             sender.on_reply(ListingReply(ROOT, (FIRST_ID, SECOND_ID), ()))
             sent.append(Ping())
     assert [message.directory for message in sent if isinstance(message, Listing)] == [ROOT, ROOT]

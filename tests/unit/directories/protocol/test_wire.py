@@ -12,13 +12,17 @@ from hasys.directories.protocol.environment_interfaces import Checkpoint, Intent
 from hasys.directories.protocol.messages import (
     Applied,
     ApplyFailed,
+    CompareParts,
     Hello,
     IntentRecords,
     Listing,
     ListingReply,
     ListingStep,
     Message,
+    PartialListing,
+    PartsReply,
     PutObject,
+    ReadDataAhead,
     SetChanged,
 )
 from hasys.directories.protocol.storage_interfaces import DigestDepth, ObjectState
@@ -41,6 +45,10 @@ MESSAGES: tuple[Message, ...] = (
     PutObject(ROOT, b"a", ObjectState(ID, 0o100644, Attributes(0o644, 0, 0, 1, 1, 2)), stays_located=False, data=b"x"),
     ListingReply(ID, (b"a", b"b"), ()),
     ApplyFailed((), "no space left: 한국어"),
+    PartialListing(ID, ListingStep.CLEAR, DigestDepth.NONE, ((b"a", ID, b""),), (b"b",)),
+    CompareParts(ID, ((4096, 8192),), 4096, bytes(16)),
+    PartsReply(ID, 4096, ((4096, 8192),)),
+    ReadDataAhead(1, ID, ((0, 1 << 20),)),
     Applied(),
 )
 
