@@ -171,7 +171,8 @@ class EntryChunk:
     def unlogged_records(self, max_id: ObjectId, work: Mapping[ObjectId, ObjectWork]) -> list[IntentRecord]:
         """Return the write-intent records that the other replica must log before the resync changes these entries.
 
-        They cover the entries that differ, are not logged yet, and have an ID that is not above ``max_id``.
+        They cover the entries that differ, are not logged yet, and have an ID that is not above ``max_id``. A missing
+        file always needs one: it is created empty, and its other records may cover only some of its extents.
         """
         return [
             IntentRecord(
@@ -179,7 +180,7 @@ class EntryChunk:
             )
             for entry in self.entries
             if entry.name in self.missing or entry.name in self.different
-            if entry.id <= max_id and entry.id not in work
+            if entry.id <= max_id and (entry.id not in work or entry.name in self.missing)
         ]
 
 
