@@ -401,6 +401,8 @@ class ResyncSender:
         if S_ISDIR(entry.mode):
             if self._step == ListingStep.CLEAR:
                 return 0 if missing else self._queue_subdirectory(directory, entry)
+            # A replicated directory has no parent whose record could cover its attributes, so its own record does.
+            different |= directory.id == ROOT and not directory.compared and entry.id in self.plan.work
             sent = (missing or different) and self._send_object_metadata(directory, entry, missing)
             return self._queue_subdirectory(directory, entry, missing) or int(sent)
         if self._step == ListingStep.CLEAR:
