@@ -60,11 +60,11 @@ class ChangeStream:
         """Assign the next sequence number to a change that was made locally, and send it to all watchers and
         receivers.
         """
-        self.number += 1
         for watcher in self.watchers:
             watcher.on_change(change)
         receivers = self.receivers
         if not receivers:
+            self.number += 1
             return
         if type(change) is Written:
             if change.id not in self.located:
@@ -74,6 +74,7 @@ class ChangeStream:
             for peer in receivers:
                 if peer.join is not None:
                     peer.join.on_change(change)
+        self.number += 1  # Only now, or a receiver could acknowledge the change as soon as it has the locations.
         frame = pack(change, self.number)
         for peer in receivers:
             if peer.async_sender is not None and type(change) is Written:
