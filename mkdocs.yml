@@ -307,6 +307,7 @@ nav:
           - development/decisions/0084-proof-of-protection.md
           - development/decisions/0085-generated-units.md
           - development/decisions/0086-provisional-records.md
+          - development/decisions/0087-resync-in-proportion-to-the-change.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
