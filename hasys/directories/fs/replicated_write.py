@@ -10,6 +10,7 @@ import os
 import stat as modes
 from functools import partial
 
+from hasys.directories.fs import deleted_files
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.setid_bits import clear_setid_bits
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
@@ -90,7 +91,7 @@ class ReplicatedWrite:
         replicator = self._context.replicator_for_object(self._node)
         self._id = self._node.id or self._id  # A rename from an excluded name assigns a new ID.
         try:
-            changes = self._write_locally(data)
+            changes = deleted_files.with_reclaimed_space(self._write_locally, data)
         except OSError as error:
             self._context.refuse(self._unique, error, replicator, self._node, self._offset, self._size)
         else:
@@ -107,6 +108,8 @@ class ReplicatedWrite:
         )
         stat = os.fstat(fd)
         self._context.disk.record_write(node)
+        if self._count < len(data) and deleted_files.reclaim_space():
+            return self._write_locally(data)
         changes: tuple[Change, ...] = (Written(self._id, offset, data[: self._count], stat.st_mtime_ns),)
         if self._flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
             changes += clear_setid_bits(tree.open(node), tree.get_or_assign_id(node), stat)

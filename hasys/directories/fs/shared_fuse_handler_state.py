@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeAlias
 
+from hasys.directories.fs.deleted_files import with_reclaimed_space
 from hasys.directories.fs.dirty_pages import DirtyPageFlusher
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers
 from hasys.directories.fs.syscalls import clamp_time
@@ -160,7 +161,7 @@ class RequestContext:
     ) -> None:
         """Make the change locally and send it. The replicator decides when the reply is due."""
         try:
-            changes, payload = apply()
+            changes, payload = with_reclaimed_space(apply)
         except OSError as error:
             self.refuse(unique, error, replicator, node, *extent)
         else:

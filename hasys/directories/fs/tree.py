@@ -17,6 +17,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Final
 
+from hasys.directories.fs import deleted_files
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.object_ids import preexisting_id
@@ -388,7 +389,7 @@ class Tree:
     def _close_node_descriptor(self, node: Node) -> None:
         if node.file is not None:
             if not self.on_close(node, node.file):
-                os.close(node.file)
+                (deleted_files.close if node.name is None and node.kind == FILE else os.close)(node.file)
             node.file = None
 
 
