@@ -11,6 +11,7 @@ from contextlib import suppress
 from hasys.directories.fs import create_remove_rename
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
+from hasys.directories.fs.prefetch import blocks_read
 from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, DIRECTORY, ID_XATTR, RESERVED_NAMES, Node
 from hasys.directories.fuse.connection import Handler
@@ -33,6 +34,8 @@ from hasys.model.directory_exclusions import EXCLUDED, EXCLUDED_ROOT, child_excl
 _ALL_XATTRS_ABSENT = sum(ABSENT_XATTR_BITS.values())
 _EMPTY_ENTRY = bytes(ENTRY.size)
 _DEFAULT_ACL_XATTR = "system.posix_acl_default"
+_ENTRIES_PER_DISK_CHECK = 8
+"""A reply ends early once its inodes turn out not to be cached, so that the rest is prefetched in a thread."""
 
 
 class NamespaceHandlers:
@@ -88,6 +91,7 @@ class NamespaceHandlers:
                 return
             node.lookups += 1
             self._context.connection.reply(unique, reply)
+            self._cache_limiter.check()
 
         try:
             node = self._context.node(node_id)
@@ -137,9 +141,12 @@ class NamespaceHandlers:
         reply, progressed = bytearray(), True
         while progressed and not reply:
             progressed = False
-            for inode, next_position, kind, name in fs_syscalls.read_directory(
-                self._tree.open(directory), position, size
-            ):
+            entries, blocks = fs_syscalls.read_directory(self._tree.open(directory), position, size), 0
+            for number, (inode, next_position, kind, name) in enumerate(entries, 1):
+                if number == 1:  # The directory itself has been read now.
+                    blocks = blocks_read()
+                elif number % _ENTRIES_PER_DISK_CHECK == 0 and blocks_read() != blocks:
+                    break
                 progressed = True
                 if name not in RESERVED_NAMES or directory is not self._tree.root:
                     if len(reply) + ENTRY.size + DIRENT.size + len(name) + 8 > size:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
+from typing import Protocol, TypeAlias
 
 from hasys.directories.fuse.protocol import (
     BUFFER_BYTES,
@@ -31,11 +31,18 @@ _REQUESTS_PER_ITERATION = 8
 _NO_REPLY_OPS = {Op.FORGET, Op.BATCH_FORGET}
 
 
+class Prefetcher(Protocol):
+    """Decides when a request reaches its handler."""
+
+    def handle(self, request: memoryview) -> None:
+        """Pass the request to :meth:`FuseConnection.dispatch`, now or later."""
+
+
 class FuseConnection:
     """The connection to the kernel for one mount.
 
-    The native fast path accesses ``fd``, ``write_back``, ``replies_early``, :meth:`ready`, :meth:`handle` and
-    :meth:`refuse` by name.
+    The native fast path accesses ``fd``, ``write_back``, ``replies_early``, ``prefetcher``, :meth:`ready`,
+    :meth:`handle` and :meth:`refuse` by name.
     """
 
     def __init__(self, fd: int, on_ended: Callable[[], None], write_back: bool = False) -> None:
@@ -46,6 +53,7 @@ class FuseConnection:
         """Whether a change is answered before it is replicated. Unlike ``write_back``, this may change at any time."""
         self.handlers: dict[int, Handler] = {}
         """The handlers by operation. An operation without one fails with ENOSYS, which the kernel remembers."""
+        self.prefetcher: Prefetcher | None = None
         self.on_initialized: Callable[[], None] = lambda: None
         """Called after the reply to INIT has been sent."""
         self.features = InitFlag(0)
@@ -77,7 +85,15 @@ class FuseConnection:
         return self.handle(memoryview(buffer)[:size])
 
     def handle(self, request: memoryview) -> bool:
-        """Dispatch one request. Return False if the connection has ended."""
+        """Handle one request. Return False if the connection has ended."""
+        if self.prefetcher is None:
+            self.dispatch(request)
+        else:
+            self.prefetcher.handle(request)
+        return self.fd >= 0
+
+    def dispatch(self, request: memoryview) -> None:
+        """Call the handler of a request."""
         _, operation, unique, node_id, uid, gid, _, extended, _ = IN_HEADER.unpack_from(request)
         handler = self.handlers.get(operation)
         if handler is None:
@@ -85,12 +101,11 @@ class FuseConnection:
                 self._handle_init_request(unique, request[IN_HEADER.size :])
             elif operation not in _NO_REPLY_OPS:
                 self.refuse(unique, errno.ENOSYS)
-            return True
+            return
         try:
             handler(unique, node_id, request[IN_HEADER.size : len(request) - extended * 8], uid, gid)
         except OSError as error:
             self.refuse(unique, error.errno or errno.EIO)
-        return self.fd >= 0
 
     def reply(self, unique: int, payload: bytes = b"") -> None:
         """Send a successful reply."""

@@ -28,6 +28,7 @@ enum { FILES_IDS, FILES_WRITTEN, FILES_TREE };  /* The items of an entry of Fast
 #define NAMES(X) \
     X(absent_xattrs) X(add_created) X(birth_time) X(directories) X(drop_if_unused) X(get_or_assign_id) X(lookups) \
     X(new_id) X(nodes) X(parent) X(push_soon) X(push_timer_running) X(refs) X(root) X(stopped) \
+    X(defer) X(prefetcher) X(warm_clients) \
     X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) \
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
@@ -108,6 +109,14 @@ enum {
 
 struct fuse_in_header;
 int handle_metadata_request(Requests *self, const struct fuse_in_header *header, const char *body, size_t size);
+typedef int (*RequestHandler)(Requests *self, const struct fuse_in_header *header, const char *body, size_t size);
+/* Call `handler`, unless the request needs a prefetch first. */
+int handle_unless_cold(Requests *self, const struct fuse_in_header *header, const char *body, size_t size,
+                       RequestHandler handler);
+/* Return how many blocks the calling thread has requested from disks. */
+long blocks_read(void);
+/* Return 0 if a write is known to wait for a page that it covers only partly. */
+int are_partial_pages_cached(int fd, uint64_t offset, uint64_t size);
 /* Return whether every receiver knows the object and gets every change, which is not so during a resync. */
 int can_stream_directly(Requests *self, PyObject *id, PyObject *receivers);
 /* Apply a Created, Removed, AttributesChanged or Forgotten frame. Return 0 if Python must do that. */

@@ -22,6 +22,7 @@
 #define ALL_XATTRS_ABSENT 7            /* See ABSENT_XATTR_BITS in hasys/directories/fs/tree.py. */
 #define DEFAULT_ACL_ABSENT 4
 #define LISTING_BYTES 65536            /* The largest reply to READDIR. */
+#define ENTRIES_PER_DISK_CHECK 8       /* See hasys/directories/fs/directory_entry_requests.py. */
 #define TIME_ATTRIBUTES (FATTR_ATIME | FATTR_MTIME | FATTR_ATIME_NOW | FATTR_MTIME_NOW)
 
 /* The frames of one request, encoded as in hasys/directories/protocol/wire.py. They share one TLS record. */
@@ -254,7 +255,10 @@ static int read_directory(Requests *self, const struct fuse_in_header *header, c
     Py_BEGIN_ALLOW_THREADS
     count = lseek((int)fd, (off_t)in->offset, SEEK_SET) < 0 ? -1 : syscall(SYS_getdents64, (int)fd, entries, limit);
     Py_END_ALLOW_THREADS
-    for (ssize_t offset = 0; offset < count;) {
+    long blocks = prefix ? blocks_read() : 0;
+    for (ssize_t offset = 0, number = 1; offset < count; number++) {
+        if (prefix && number % ENTRIES_PER_DISK_CHECK == 0 && blocks_read() != blocks)
+            break;
         const struct dirent64 *entry = (const struct dirent64 *)(entries + offset);
         size_t length = strlen(entry->d_name), size = prefix + FUSE_DIRENT_ALIGN(FUSE_NAME_OFFSET + length);
         if (used + sizeof(struct fuse_entry_out) + FUSE_NAME_OFFSET + length + 8 > limit)
@@ -526,6 +530,6 @@ static int dispatch(Requests *self, const struct fuse_in_header *header, const c
 
 int handle_metadata_request(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
 {
-    int result = self->tree == Py_None ? 0 : dispatch(self, header, body, size);
+    int result = self->tree == Py_None ? 0 : handle_unless_cold(self, header, body, size, dispatch);
     return result == 0 ? decline() : result;
 }
