@@ -61,7 +61,7 @@ class FuseFileSystem:
         self._nodes = inode_numbers.nodes
         self._flusher = DirtyPageFlusher(self.connection, loop) if write_back else None
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers, self._flusher)
-        cache_limiter = CacheLimiter(context, loop)
+        cache_limiter = CacheLimiter(context, loop, path)
         for group in (
             NamespaceHandlers(context, cache_limiter),
             RenameHandlers(context),

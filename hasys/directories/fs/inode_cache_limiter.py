@@ -1,88 +1,101 @@
-"""Limit the worker's memory use. The worker has to keep a node for every file that the kernel has cached."""
+"""Limit the worker's memory use. The worker has to keep a node for every object that the kernel has cached.
+
+Only the kernel knows which objects are in use, so it is asked to drop unused ones. Invalidating a name instead would
+detach the mounts at and below it in every namespace, and break getcwd(3).
+"""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
-from contextlib import suppress
-from itertools import islice
+import sys
+from array import array
+from functools import partial
+from weakref import WeakSet
 
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
-from hasys.directories.fs.tree import DIRECTORY, Node
 from hasys.directories.fuse.connection import notify
-from hasys.directories.fuse.protocol import INVAL_ENTRY, NOTIFY_INVAL_ENTRY
-from hasys.directories.storage.writeback import Executor
+from hasys.directories.fuse.protocol import NOTIFY_PRUNE, PRUNE_OUT
+from hasys.directories.fuse.thread_pool import Threads
+from hasys.util import commands
 
 MAX_CACHED_NODES = 300_000
-"""Each node costs about 250 bytes in the worker, or 360 if it was changed, and four times as much in the kernel."""
-NODES_PER_STEP = 1 << 14
-"""The number of nodes that one event loop iteration examines."""
+"""The limit for all mounts of a worker together.
+
+Each node costs about 250 bytes in the worker, or 360 if it was changed, and four times as much in the kernel.
+"""
+EXPORTED_NODE_WEIGHT = 4
+"""A node with a stable inode number is larger, and the index of such numbers needs memory too."""
+NODES_PER_STEP = 2048
+"""The number of nodes in one notification. The event loop has to forget them all in one iteration."""
+_REMOUNT_COMMAND = (sys.executable, "-m", "hasys.directories.fuse.remount")
+_REMOUNT_TIMEOUT_SECONDS = 600.0
+
+_limiters: WeakSet[CacheLimiter] = WeakSet()
 
 
 class CacheLimiter:
-    """Asks the kernel to forget files that were only read and, if that is not enough, changed files too.
+    """Asks the kernel to forget the oldest unused files and directories of one mount."""
 
-    A process that has such a file open can still use it, although ``lsof`` then shows it as deleted.
-    """
-
-    def __init__(self, context: RequestContext, executor: Executor) -> None:
-        self._context = context
-        self._executor = executor
-        self._limit = self._threshold = MAX_CACHED_NODES
-        self._evicting = False
+    def __init__(self, context: RequestContext, threads: Threads, path: str) -> None:
+        self._connection = context.connection
+        self._nodes = context.inode_numbers.nodes
+        self._weight = EXPORTED_NODE_WEIGHT if context.inode_numbers.stable else 1
+        self._threads = threads
+        self._path = path
+        self._checked_count = 0
+        self._retained_count = 0
+        """The number of nodes that even a remount has left, because they are in use."""
+        self._is_evicting = False
+        _limiters.add(self)
 
     def check(self) -> None:
-        """Start evicting files from the kernel's inode cache if it holds too many of this mount.
-
-        Call this after giving the kernel a new inode.
-        """
-        if len(self._context.tree.nodes) >= self._threshold and not self._evicting:
-            self._evicting = True
-            self._collect_eviction_candidates([], 0)
-
-    def _collect_eviction_candidates(self, notifications: list[bytes], start: int) -> None:
-        """Collect the idle files in the older half of the cache in small steps, and then notify the kernel."""
-        nodes = self._context.tree.nodes
-        if self._context.connection.fd < 0:
+        """Start an eviction in the largest mount if the worker has too many nodes. Call this after adding one."""
+        count = len(self._nodes)
+        if abs(count - self._checked_count) <= MAX_CACHED_NODES >> 10:
             return
-        also_changed = len(nodes) >= self._limit + self._limit // 4
-        for node in list(islice(nodes.values(), start, start + NODES_PER_STEP)):
-            if _is_idle(node) and (node.id is None or also_changed):
-                assert node.parent is not None
-                assert node.name is not None
-                parent = self._context.number(node.parent)
-                notifications.append(INVAL_ENTRY.pack(parent, len(node.name), 0) + node.name + b"\0")
-        if start + NODES_PER_STEP < self._limit // 2:
-            self._executor.run_in_thread(
-                lambda: None, lambda _: self._collect_eviction_candidates(notifications, start + NODES_PER_STEP)
+        self._checked_count, self._retained_count = count, min(count, self._retained_count)
+        if sum(len(limiter._nodes) * limiter._weight for limiter in _limiters) < MAX_CACHED_NODES:
+            return
+        # Nodes that are in use must not cause one futile eviction after another.
+        if sum(map(CacheLimiter._evictable_weight, _limiters)) >= MAX_CACHED_NODES // 4:
+            max(_limiters, key=CacheLimiter._evictable_weight)._evict()
+
+    def _evictable_weight(self) -> int:
+        return (len(self._nodes) - self._retained_count) * self._weight
+
+    def _evict(self) -> None:
+        if not self._is_evicting:
+            self._is_evicting = True
+            self._prune_next(array("Q", filter((0).__lt__, self._nodes)), 0, True)  # Placeholders are negative.
+
+    def _prune_next(self, numbers: array[int], start: int, is_supported: bool) -> None:
+        """Prune the next nodes, until a quarter of ``numbers`` is gone. The kernel answers with FORGET requests."""
+        if self._connection.fd < 0:
+            _limiters.discard(self)
+        elif len(self._nodes) <= len(numbers) * 3 // 4:
+            self._is_evicting = False
+        elif is_supported and start < len(numbers):
+            end = start + min(NODES_PER_STEP, len(numbers) // 8 + 1)
+            job = partial(_prune, os.dup(self._connection.fd), numbers[start:end])
+            self._threads.run_in_thread(job, partial(self._prune_next, numbers, end))
+        else:  # Pruning needs Linux 6.18, and skips a directory in which the kernel has cached an absent name.
+            job_with_output = partial(
+                commands.output_or_empty, (*_REMOUNT_COMMAND, self._path), timeout=_REMOUNT_TIMEOUT_SECONDS
             )
-        else:
-            device = os.dup(self._context.connection.fd)
-            self._executor.run_in_thread(
-                lambda: _invalidate_entries(device, notifications), self._on_entries_invalidated
-            )
+            self._threads.run_in_thread(job_with_output, partial(self._on_remounted, numbers))
 
-    def _on_entries_invalidated(self, _: None) -> None:
-        """Set the threshold for the next eviction.
-
-        The kernel reports what it has forgotten in FORGET requests. Files in use stay cached, so the next eviction
-        waits until the cache has grown considerably.
-        """
-        self._evicting = False
-        self._threshold = max(self._limit, len(self._context.tree.nodes) + self._limit // 4)
+    def _on_remounted(self, numbers: array[int], _output: str) -> None:
+        self._retained_count = sum(map(self._nodes.__contains__, numbers))
+        self._is_evicting, self._checked_count = False, 0
+        self.check()
 
 
-def _invalidate_entries(device: int, notifications: Sequence[bytes]) -> None:
-    """Send the invalidations. This runs in a thread, because the kernel may wait for one of the worker's replies.
-
-    The kernel waits until no operation is changing the directory.
-    """
-    for notification in notifications:
-        with suppress(OSError):  # already forgotten, or the mount is gone
-            notify(device, NOTIFY_INVAL_ENTRY, notification)
-    os.close(device)
-
-
-def _is_idle(node: Node) -> bool:
-    """Return whether a cached inode is not a directory and has not been read or written recently."""
-    return node.kind != DIRECTORY and node.lookups > 0 and node.file is None and node.parent is not None
+def _prune(device: int, numbers: array[int]) -> bool:
+    """Send one notification, close ``device``, and return whether the kernel has accepted it."""
+    try:
+        notify(device, NOTIFY_PRUNE, PRUNE_OUT.pack(len(numbers)) + numbers.tobytes())
+    except OSError:
+        return False
+    finally:
+        os.close(device)
+    return True

@@ -19,6 +19,9 @@ _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
 _FS_TYPE = "fuse.hasys"
 DEVICE = "/dev/fuse"
 _INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
+_SYNCHRONOUS, _REMOUNT, _NOSYMFOLLOW, _ST_NOSYMFOLLOW = 16, 32, 256, 0x2000
+_REMOUNT_FLAGS = {**_INHERITED_FLAGS, os.ST_SYNCHRONOUS: _SYNCHRONOUS, _ST_NOSYMFOLLOW: _NOSYMFOLLOW}
+"""The flags that a remount clears unless it repeats them. It keeps those for access times."""
 
 
 def mount(path: str, covered_fd: int, name: str) -> int:
@@ -59,6 +62,25 @@ def open_device() -> int:
     return device
 
 
+def remount(path: str) -> None:
+    """Remount the topmost mount at the path with its current flags, if it belongs to hasys and is writable.
+
+    Repeating the flag of a read-only mount would make all other mounts of the file system read-only too.
+    """
+    top = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        if _is_owned(top) and not (current := os.fstatvfs(top).f_flag) & os.ST_RDONLY:
+            flags = sum(flag for statvfs_flag, flag in _REMOUNT_FLAGS.items() if current & statvfs_flag)
+            call_libc("mount", None, f"/proc/self/fd/{top}".encode(), None, ctypes.c_ulong(_REMOUNT | flags), None)
+    finally:
+        os.close(top)
+
+
+def _is_owned(fd: int) -> bool:
+    mount_id = procfs.mount_id(fd)
+    return any(entry.id == mount_id and entry.type == _FS_TYPE for entry in mount_table())
+
+
 def unmount(path: str) -> None:
     """Unmount a file system. Raises ``OSError`` with EBUSY while a program is using it."""
     call_libc("umount2", os.fsencode(path), _NOFOLLOW)
@@ -87,8 +109,7 @@ def _force_unmount_if_owned(path: str, flags: int) -> None:
     except FileNotFoundError:
         return
     try:
-        mount_id = procfs.mount_id(top)
-        if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in mount_table()):
+        if _is_owned(top):
             call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
     except OSError as e:
         if e.errno not in (errno.EINVAL, errno.EBUSY):  # another process was faster, or the mount stays as intended

@@ -122,7 +122,7 @@ WRITE_CACHE = 1 << 0
 WRITE_KILL_SUIDGID = 1 << 2
 SETXATTR_ACL_KILL_SGID = 1 << 0
 FSYNC_DATA_ONLY = 1 << 0
-NOTIFY_INVAL_INODE, NOTIFY_INVAL_ENTRY = 2, 3
+NOTIFY_INVAL_INODE, NOTIFY_PRUNE = 2, 9
 
 IN_HEADER = Struct("=IIQQIIIHH")
 """``fuse_in_header``: length, opcode, unique, node ID, UID, GID, PID, extension length in units of 8 bytes, padding."""
@@ -159,7 +159,8 @@ FALLOCATE_IN = Struct("=QQQII")
 LSEEK_IN = Struct("=QQII")
 DIRENT = Struct("=QQII")
 INVAL_INODE = Struct("=Qqq")
-INVAL_ENTRY = Struct("=QII")
+PRUNE_OUT = Struct("=I12x")
+"""``fuse_notify_prune_out``: the number of node IDs that follow."""
 
 _UINT64_MASK = (1 << 64) - 1
 _WANTED_FEATURES = sum(InitFlag) - InitFlag.WRITEBACK_CACHE

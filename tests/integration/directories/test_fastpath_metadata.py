@@ -163,7 +163,7 @@ class Active(Replica):
         device.setblocking(False)
         self.connection = connection = FuseConnection(device.fileno(), lambda: None, early)
         context = RequestContext(self.disk, primary, connection, lambda _: False)
-        limiter = CacheLimiter(context, self.loop)
+        limiter = CacheLimiter(context, self.loop, str(path))
         self.in_python: Counter[int] = Counter()
         for op, handler in (NamespaceHandlers(context, limiter).handlers | AttributeHandlers(context).handlers).items():
             connection.handlers[op] = lambda *args, op=op, run=handler: (self.in_python.update([op]), run(*args))[1]

@@ -159,6 +159,7 @@ def main() -> int:
     args = parser.parse_args()
     if args.old_protocol:
         protocol._WANTED_FEATURES &= protocol.InitFlag.MAX_PAGES - 1
+        vars(inode_cache_limiter)["NOTIFY_PRUNE"] = 1000  # The kernel refuses a code that it does not know.
     inode_cache_limiter.MAX_CACHED_NODES = args.most
     loop = EventLoop()
 

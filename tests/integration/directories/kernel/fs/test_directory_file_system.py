@@ -15,6 +15,7 @@ import pytest
 
 from hasys.directories.fuse import mount
 from hasys.linux import selinux
+from tests.support.directories.environment import wait_until
 from tests.support.lab.mirror import MirroredDirectory, snapshot_tree
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -298,7 +299,7 @@ def test_inode_cache_stays_bounded_under_many_lookups(serve: Serve) -> None:
             assert os.stat(primary / f"{number}").st_size == 0
         with open(primary / "kept", "rb") as file:
             assert file.read() == b"read, so it stays"
-        assert swapped.cached_node_count() < 500
+        wait_until(lambda: swapped.cached_node_count() < 500, "the cache shrinks")
     finally:
         swapped.kill()
 
@@ -307,8 +308,36 @@ def test_inode_cache_stays_bounded_under_many_creations(serve: Serve) -> None:
     served = serve("--most", "200", "--open", "50")
     for number in range(800):
         (served.primary / f"{number}").write_bytes(b"x")
-    assert served.cached_node_count() < 500
+    wait_until(lambda: served.cached_node_count() < 500, "the cache shrinks")
     assert (served.primary / "0").read_bytes() == b"x"
+
+
+@pytest.mark.parametrize("options", [(), ("--old-protocol",)], ids=["prune", "remount"])
+def test_cache_limit_evicts_directories_but_nothing_that_is_in_use(
+    serve: Serve, tmp_path: Path, options: tuple[str, ...]
+) -> None:
+    root = tmp_path / "here"
+    for number in range(600):
+        (root / f"tree/{number}").mkdir(parents=True)
+    served = serve("--most", "200", *options)
+    subprocess.run(["mount", "-o", "remount,bind,nosuid,noexec,noatime", root], check=True)
+    flags = os.statvfs(root).f_flag
+    (root / "etc").mkdir()
+    (root / "etc/app.conf").write_text("sample")
+    (tmp_path / "own.conf").write_text("production")
+    script = "mount --bind ../../own.conf app.conf; exec 3>log; echo; read _; cat app.conf; readlink /proc/$$/fd/3"
+    with subprocess.Popen(
+        ["unshare", "--mount", "sh", "-ec", f"{script}; env pwd -P"],
+        cwd=root / "etc", stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+    ) as container:  # fmt: skip
+        assert container.stdout is not None
+        container.stdout.readline()
+        for name in ("", "absent"):  # A cached absent name keeps its directory from being pruned.
+            for number in range(600):
+                assert (root / f"tree/{number}" / name).exists() == (not name)
+            wait_until(lambda: served.cached_node_count() < 300, "the cache shrinks")
+        assert container.communicate("\n")[0] == f"production{root}/etc/log\n{root}/etc\n"
+    assert os.statvfs(root).f_flag == flags
 
 
 def test_forced_unmount_fails_calls_on_open_files(serve: Serve, write_back: bool) -> None:
