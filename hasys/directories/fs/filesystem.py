@@ -57,7 +57,7 @@ class FuseFileSystem:
         fs_syscalls.enable_impersonation()
         self.connection = FuseConnection(mount(path, root, name), self._on_unmounted, write_back)
         self.connection.on_initialized = partial(increase_read_ahead, path)
-        inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
+        inode_numbers = StableInodeNumbers(disk.tree, loop.readers) if stable_inodes else LocalInodeNumbers(disk.tree)
         self._nodes = inode_numbers.nodes
         self._flusher = DirtyPageFlusher(self.connection, loop) if write_back else None
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers, self._flusher)

@@ -3,29 +3,39 @@
 An ID is either the local inode number, or a stable number that is the same on every replica and never changes. NFS
 clients refer to files by that number, even long after the server has forgotten them or the group has moved to another
 node. Such a file has to be searched for. One scan in a thread indexes all files, and files that the kernel forgets
-later are added to the index.
+later are added to the index. From then on, a number that is neither cached nor indexed belongs to a deleted file.
 """
 
 from __future__ import annotations
 
+import errno
 import os
-from collections.abc import Callable, Iterator
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
-from struct import Struct
+from itertools import islice
 from typing import TypeAlias
 
-from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs import prefetch, tree_walk
+from hasys.directories.fs.handle_index import INODE_MASK, HandleIndex, Location
+from hasys.directories.fs.listing_cache import ListingCache
 from hasys.directories.fs.tree import DIRECTORY, ID_XATTR, RESERVED_NAMES, Node, Tree
 from hasys.directories.fuse.protocol import ROOT_NODE
+from hasys.directories.fuse.thread_pool import Threads
 from hasys.directories.protocol.changes import ObjectId
-from hasys.directories.storage.writeback import Executor
 from hasys.model.directory_exclusions import EXCLUDED
 
-_INDEX_ENTRY = Struct("=QQQ")
-"""The stable number, the inode, and the inode of the parent directory."""
+ENTRIES_PER_STEP = 512
+"""The number of scanned objects that one event loop iteration adds to the index."""
+_RECENT_DELETIONS = 1 << 15
+_UNKNOWN_LOCATION = Location(0, 0)
+_NO_ID_BIT = 1 << 63
+"""Set in the number under which the index has a directory without an ID. No client has that number."""
 _EXCLUDED_BIT = 1 << 62
 """Set in the numbers of excluded objects, which exist only on this node."""
+_Findings: TypeAlias = Iterator[tuple[int, Location]]
 NodeCallback: TypeAlias = Callable[[Node | None], None]
 
 
@@ -54,24 +64,44 @@ class LocalInodeNumbers:
         """
         on_found(None)
 
+    def on_renamed(self, node: Node) -> None:
+        """Record that an object was renamed. Local numbers do not depend on that."""
+
+
+class _Scan:
+    """The state of one scan of the whole tree."""
+
+    def __init__(self, count: int, waiting: list[tuple[int, NodeCallback]]) -> None:
+        self.mark = count % 255 + 1
+        """See :attr:`Location.scan`."""
+        self.waiting = waiting
+        self.directories = [ROOT_NODE]
+        """The directories that remain to be walked: the root, and those that a rename may have hidden from a walk."""
+        self.renamed: set[int] = set()
+        self.has_failed = False
+
 
 class StableInodeNumbers(LocalInodeNumbers):
     """Derives inode numbers from object IDs, so that they survive a failover."""
 
     stable = True
 
-    def __init__(self, tree: Tree, executor: Executor) -> None:
+    def __init__(self, tree: Tree, readers: Threads) -> None:
         super().__init__(tree)
         self.nodes = {}
         self._numbers: dict[Node, int] = {}
         """The number of each node that the kernel knows. It stays the same if a rename changes the node's ID."""
-        self._tree, self._executor = tree, executor
-        self._index: dict[int, bytearray] = {}
-        self._parents: dict[int, tuple[int, bytes]] = {}
-        """The parent inode and the name of each directory, by its inode."""
+        self._tree, self._readers = tree, readers
+        self.index = HandleIndex()
+        self._listings = ListingCache()
+        self._is_complete = False
+        """Whether every object is either in ``nodes`` or in the index."""
+        self._deleted: OrderedDict[int, None] = OrderedDict()
+        """The most recently deleted objects, which need no scan even while the index is incomplete."""
         self._waiting: list[tuple[int, NodeCallback]] = []
-        self._deleted: set[int] = set()
-        self._scanning = False
+        """The lookups that arrived after the current scan had started."""
+        self._scan: _Scan | None = None
+        self.scan_count = 0
         tree.on_dropped = self._index_forgotten_node
 
     def number_of(self, node: Node) -> int:
@@ -90,77 +120,25 @@ class StableInodeNumbers(LocalInodeNumbers):
 
     def find(self, number: int, on_found: NodeCallback) -> None:
         """Find an object anywhere in the tree. ``on_found`` receives None if it was deleted."""
-        node = self._lookup_indexed(number)
-        if node is not None or number in self._deleted:
+        self._resolve(number, partial(self._answer_or_scan, number, on_found))
+
+    def on_renamed(self, node: Node) -> None:
+        """Have a directory walked separately, because it may have moved to a place that the scan has passed."""
+        scan, number = self._scan, self._numbers.get(node)
+        if scan is not None and number is not None and node.kind == DIRECTORY and number not in scan.renamed:
+            scan.renamed.add(number)
+            scan.directories.append(number)
+
+    def _answer_or_scan(self, number: int, on_found: NodeCallback, node: Node | None) -> None:
+        is_deleted = (self._is_complete or number in self._deleted) and self.index.get(number) is None
+        if node is not None or is_deleted or number >= _EXCLUDED_BIT:  # A scan finds only replicated objects.
             on_found(node)
             return
         self._waiting.append((number, on_found))
-        if not self._scanning:
-            self._start_index_rebuild()
-
-    def _start_index_rebuild(self) -> None:
-        """Rebuild the index from inode numbers to file locations in a thread, and then answer the waiting lookups."""
-        self._scanning, waiting = True, self._waiting
-        self._waiting = []
-        root = self._tree.root
-        assert root.file is not None
-        root_fd, id_suffix = os.dup(root.file), self._tree.inode_binding_suffix
-
-        def scan() -> tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]:
-            index: dict[int, bytearray] = {}
-            parents: dict[int, tuple[int, bytes]] = {}
-            for number, inode, directory, name, is_dir in _walk_objects_with_ids(root_fd, root.inode, id_suffix):
-                index.setdefault(number & 0xFFFF, bytearray()).extend(_INDEX_ENTRY.pack(number, inode, directory))
-                if is_dir:
-                    parents[inode] = directory, name
-            os.close(root_fd)
-            return index, parents
-
-        def on_scanned(result: tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]) -> None:
-            (self._index, self._parents), self._scanning = result, False
-            for number, on_found in waiting:
-                node = self._lookup_indexed(number)
-                if node is None:
-                    self._deleted.add(number)
-                on_found(node)
-            if self._waiting:
-                self._start_index_rebuild()
-
-        self._executor.run_in_thread(scan, on_scanned)
-
-    def _lookup_indexed(self, number: int) -> Node | None:
-        """Return the file that has this stable inode number, if it is still at the location in the index."""
-        if number in self.nodes:
-            return self.nodes[number]
-        bucket = self._index.get(number & 0xFFFF, b"")
-        for offset in range(len(bucket) - _INDEX_ENTRY.size, -1, -_INDEX_ENTRY.size):
-            indexed, inode, directory = _INDEX_ENTRY.unpack_from(bucket, offset)
-            if indexed == number:
-                with suppress(OSError, KeyError):
-                    return self._lookup_via_indexed_parents(number, inode, directory)
-        return None
-
-    def _lookup_via_indexed_parents(self, number: int, inode: int, directory: int) -> Node | None:
-        names = []
-        while directory != self._tree.root.inode:
-            directory, name = self._parents[directory]
-            names.append(name)
-        node, held = self._tree.root, []
-        try:
-            for name in reversed(names):
-                node, _ = self._tree.lookup(node, name)
-                node.refs += 1
-                held.append(node)
-            for entry_inode, _, _, name in list(fs_syscalls.read_directory(self._tree.open(node), 0, 0)):
-                if entry_inode == inode and name not in (b".", b".."):
-                    child, _ = self._tree.lookup(node, name)
-                    if self.number_of(child) == number:
-                        return child
-                    self._tree.drop_if_unused(child)
-            return None
-        finally:
-            for ancestor in reversed(held):
-                self._tree.unref(ancestor)
+        if self._scan is None:
+            self.scan_count += 1
+            self._scan, self._waiting = _Scan(self.scan_count, self._waiting), []
+            self._scan_next_directory(self._scan)
 
     def _index_forgotten_node(self, node: Node) -> None:
         """Index a node that the kernel has forgotten, because an NFS client may still refer to it."""
@@ -168,31 +146,136 @@ class StableInodeNumbers(LocalInodeNumbers):
         if number is None:
             return
         self.nodes.pop(number, None)
-        if node.parent is not None and node.name:
-            self._index.setdefault(number & 0xFFFF, bytearray()).extend(
-                _INDEX_ENTRY.pack(number, node.inode, node.parent.inode)
-            )
-            ancestor: Node | None = node if node.kind == DIRECTORY else node.parent
-            while ancestor is not None and ancestor.parent is not None and ancestor.name:
-                self._parents[ancestor.inode] = ancestor.parent.inode, ancestor.name
-                ancestor = ancestor.parent
+        if node.name is None:
+            self._record_deletion(number)
+            return
+        location = _UNKNOWN_LOCATION  # Without a parent, the file has only hard links that were never looked up.
+        if node.parent is not None:
+            with suppress(OSError):
+                mark = self._scan.mark if self._scan else 0
+                location = Location(self.number_of(node.parent), node.inode & INODE_MASK, mark)
+        self._deleted.pop(number, None)
+        self.index.put(number, location)
+
+    def _record_deletion(self, number: int) -> None:
+        self.index.put(number, None)
+        self._deleted[number] = None
+        if len(self._deleted) > _RECENT_DELETIONS:
+            self._deleted.popitem(last=False)
+
+    # ---- from the index to a node
+
+    def _resolve(self, number: int, on_found: NodeCallback) -> None:
+        """Find an object at its indexed location, starting at its nearest ancestor that has a node."""
+        route: dict[int, Location] = {}
+        while (node := self._tree.root if number == ROOT_NODE else self.nodes.get(number)) is None:
+            location = self.index.get(number)
+            if location is None or number in route:  # The findings of an unfinished scan may form a cycle.
+                on_found(None)
+                return
+            route[number], number = location, location.parent
+        self._descend(node, route, on_found)
+
+    def _descend(self, node: Node, route: dict[int, Location], on_found: NodeCallback) -> None:
+        """Follow the route from its end. A thread lists each directory, and the event loop checks the result."""
+        node.refs += 1
+        if not route:
+            on_found(node)
+            self._tree.unref(node)
+            return
+        target, (number, location) = next(iter(route)), route.popitem()
+        names: list[bytes] = []
+
+        def collect_names(directory: int) -> None:
+            with prefetch.reopened(directory) as fd:
+                names.extend(self._listings.find_names(node.inode, fd, location.inode))
+                for name in names:
+                    prefetch.read_entry(name, fd)
+
+        def on_listed(_has_read_disk: bool) -> None:
+            if (child := self.nodes.get(number) or self._child_with_number(node, names, number)) is not None:
+                self._descend(child, route, on_found)
+            elif self.index.get(number) != location:  # It was moved or deleted in the meantime.
+                self._resolve(target, on_found)
+            else:
+                on_found(None)
+            self._tree.unref(node)
+
+        prefetch.prefetch(self._readers, node, collect_names, on_listed)
+
+    def _child_with_number(self, directory: Node, names: list[bytes], number: int) -> Node | None:
+        for name in names:
+            with suppress(OSError):
+                child, _ = self._tree.lookup(directory, name)
+                if number in (child.inode | _NO_ID_BIT, self.number_of(child)):
+                    return child
+                self._tree.drop_if_unused(child)
+        return None
+
+    # ---- the scan
+
+    def _scan_next_directory(self, scan: _Scan) -> None:
+        if scan.directories:
+            number = scan.directories.pop()
+            self._resolve(number, partial(self._start_walk, scan, number))
+            return
+        self._scan, later, self._waiting = None, self._waiting, []
+        self._is_complete |= not scan.has_failed
+        for number, on_found in scan.waiting:
+            self._resolve(number, on_found if scan.has_failed else partial(self._answer_finally, number, on_found))
+        for number, on_found in later:
+            self.find(number, on_found)
+
+    def _answer_finally(self, number: int, on_found: NodeCallback, node: Node | None) -> None:
+        if node is None:
+            self._record_deletion(number)
+        on_found(node)
+
+    def _start_walk(self, scan: _Scan, number: int, directory: Node | None) -> None:
+        findings: _Findings = iter(())
+        if directory is None:
+            scan.has_failed |= self.index.get(number) is not None
+        else:
+            hidden = RESERVED_NAMES if directory is self._tree.root else ()
+            try:
+                findings = _walk(os.dup(self._tree.open(directory)), number, hidden, self._tree.inode_binding_suffix)
+            except OSError:
+                scan.has_failed = True
+        self._continue_walk(scan, findings)
+
+    def _continue_walk(self, scan: _Scan, findings: _Findings) -> None:
+        def next_batch() -> list[tuple[int, Location]] | None:
+            with suppress(OSError):
+                return list(islice(findings, ENTRIES_PER_STEP))
+            return None
+
+        def on_batch(batch: list[tuple[int, Location]] | None) -> None:
+            scan.has_failed |= batch is None
+            for number, location in batch or ():
+                if number not in self._deleted and (self.index.get(number) or location).scan != scan.mark:
+                    self.index.put(number, location)
+            if batch:
+                self._continue_walk(scan, findings)
+            else:
+                self._scan_next_directory(scan)
+
+        self._readers.run_in_thread(next_batch, on_batch)
 
 
-def _walk_objects_with_ids(
-    root_fd: int, inode: int, id_suffix: Callable[[int], bytes]
-) -> Iterator[tuple[int, int, int, bytes, bool]]:
-    """Yield the stable number, inode, parent inode, name and directory flag of every object that has an ID."""
-    todo = [(b"/proc/self/fd/%d" % root_fd, inode)]
-    while todo:
-        path, directory = todo.pop()
-        with suppress(OSError), os.scandir(path) as entries:
-            for entry in entries:
-                if directory == inode and entry.name in RESERVED_NAMES:
-                    continue
-                is_dir, entry_inode = entry.is_dir(follow_symlinks=False), entry.inode()
-                if is_dir:
-                    todo.append((entry.path, entry_inode))
-                with suppress(OSError):
-                    stored = os.getxattr(entry.path, ID_XATTR, follow_symlinks=False)
-                    if stored[16:] == id_suffix(entry_inode):
-                        yield stable_inode_number(stored[:16]), entry_inode, directory, entry.name, is_dir
+def _walk(top: int, top_number: int, hidden: Collection[bytes], id_suffix: Callable[[int], bytes]) -> _Findings:
+    """Yield the number and the location of every object below a directory, and close ``top``."""
+    ancestors = [top_number]
+    try:
+        for depth, directory, name, inode, may_be_directory in tree_walk.walk(top, hidden):
+            try:
+                stored = os.getxattr(b"/proc/self/fd/%d/%s" % (directory, name), ID_XATTR, follow_symlinks=False)
+            except OSError as error:
+                if error.errno not in (errno.ENODATA, errno.ENOENT, errno.EOPNOTSUPP):
+                    raise
+                stored = b""
+            number = stable_inode_number(stored[:16]) if stored[16:] == id_suffix(inode) else inode | _NO_ID_BIT
+            ancestors[depth + 1 :] = (number,)
+            if may_be_directory or number < _NO_ID_BIT:
+                yield number, Location(ancestors[depth], inode & INODE_MASK)
+    finally:
+        os.close(top)

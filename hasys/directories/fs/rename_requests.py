@@ -125,6 +125,9 @@ class RenameHandlers:
         create_remove_rename.rename(tree, (*source, node), (*target, existing), flags)
         if replaced_id == id:
             return ()
+        self._context.inode_numbers.on_renamed(node)
+        if existing is not None and flags == fs_syscalls.EXCHANGE:
+            self._context.inode_numbers.on_renamed(existing[0])
         changes: list[Change] = []
         if target.exclusion(node) is not EXCLUDED:
             is_exchange = flags == fs_syscalls.EXCHANGE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Collection, Generator, Iterator
+from collections.abc import Collection, Generator
 from contextlib import closing, suppress
 from typing import NamedTuple
 
@@ -25,6 +25,7 @@ class WalkEntry(NamedTuple):
     """A descriptor of the parent, which is valid until the next entry."""
     name: bytes
     inode: int
+    may_be_directory: bool
 
 
 def walk(top: int, hidden: Collection[bytes] = ()) -> Generator[WalkEntry, None, None]:
@@ -36,19 +37,19 @@ def walk(top: int, hidden: Collection[bytes] = ()) -> Generator[WalkEntry, None,
     levels = [_entries(top, b".", 0)]
     try:
         while levels:
-            entry, kind = next(levels[-1], (None, 0))
+            entry = next(levels[-1], None)
             if entry is None:
                 levels.pop()
             elif entry.depth or entry.name not in hidden:
                 yield entry
-                if kind in (DIRECTORY, _UNKNOWN_KIND):
+                if entry.may_be_directory:
                     levels.append(_entries(entry.directory, entry.name, len(levels)))
     finally:
         for level in levels:
             level.close()
 
 
-def _entries(parent: int, directory: bytes, depth: int) -> Generator[tuple[WalkEntry, int], None, None]:
+def _entries(parent: int, directory: bytes, depth: int) -> Generator[WalkEntry, None, None]:
     try:
         fd = fs_syscalls.open_beneath(parent, directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOATIME)
     except OSError as error:
@@ -59,14 +60,9 @@ def _entries(parent: int, directory: bytes, depth: int) -> Generator[tuple[WalkE
         with suppress(FileNotFoundError):  # The directory has been removed.
             for inode, _, kind, name in fs_syscalls.read_directory(fd, 0, 0):
                 if name not in (b".", b".."):
-                    yield WalkEntry(depth, fd, name, inode), kind
+                    yield WalkEntry(depth, fd, name, inode, kind in (DIRECTORY, _UNKNOWN_KIND))
     finally:
         os.close(fd)
-
-
-def list_entries(directory: int) -> Iterator[WalkEntry]:
-    """Yield the entries of one directory."""
-    return (entry for entry, _ in _entries(directory, b".", 0))
 
 
 def find_inode(top: int, inode: int, hidden: Collection[bytes]) -> list[bytes]:
