@@ -26,9 +26,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 class AdjustableDisk(VolatileDisk):
     """A volatile disk whose requests pass through :mod:`disk_server`."""
 
-    def __init__(self, path: Path, image: Path) -> None:
+    def __init__(self, path: Path, image: Path, *, parallel: bool = False, inodes: int = INODES) -> None:
         self._speed = 0.0, inf
-        super().__init__(path, image, "-N", str(INODES))
+        self._server_options = ("parallel",) if parallel else ()
+        super().__init__(path, image, "-N", str(inodes))
 
     def set_speed(self, latency: float = 0.0, bytes_per_second: float = inf) -> None:
         self._speed = latency, bytes_per_second
@@ -68,11 +69,14 @@ class AdjustableDisk(VolatileDisk):
             without_mounts = ("unshare", "--mount", "sh", "-ec", 'umount -cl "$0"; exec "$@"', str(source.parent))
             fds = device.fileno(), image.fileno()
             self._server = subprocess.Popen(
-                [*without_mounts, sys.executable, "-IS", disk_server.__file__, *map(str, fds)],
+                [*without_mounts, sys.executable, "-IS", disk_server.__file__, *map(str, fds), *self._server_options],
                 stdin=subprocess.PIPE, bufsize=0, pass_fds=fds, start_new_session=True,
             )  # fmt: skip
         try:
             super()._mount(served)
+            self.device = run("findmnt", "--noheadings", "--output=SOURCE", str(self.path)).strip()
+            if self._server_options:  # A loop device overlaps only direct requests.
+                run("losetup", "--direct-io=on", self.device)
         finally:
             run("umount", "--lazy", str(served))
             served.unlink()
