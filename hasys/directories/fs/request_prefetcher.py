@@ -22,6 +22,8 @@ from hasys.directories.fuse.protocol import IN_HEADER, Op
 
 STALL_SECONDS = 0.0003
 """A shorter wait for the disk costs about as much as a prefetch."""
+MAX_PREFETCH_SECONDS = 5.0
+"""A request then runs without its prefetch. The agent recognizes a hung disk by the event loop that waits for it."""
 LARGE_RANGE_BYTES = 16 << 20
 """The extents of a smaller range are too few to be worth a prefetch."""
 
@@ -59,6 +61,9 @@ class RequestPrefetcher:
         self._hard_links = HardLinkSearch(context.tree, loop.readers)
         self._clients = WarmClients()
         self.warm_clients = self._clients.ids
+        self._deadlines: dict[Callable[[], None], float] = {}
+        """When each request that waits for a prefetch continues at the latest, oldest first."""
+        self._is_timer_running = False
 
     def handle(self, request: memoryview) -> None:
         """Pass a request to its handler, now or after a prefetch."""
@@ -92,8 +97,10 @@ class RequestPrefetcher:
             resume = self._continuation(request)
             close.add_done_callback(lambda _: self._loop.call_soon(resume))
         elif read is not None:
-            on_done = partial(self._on_prefetched, operation, client, self._continuation(request))
-            prefetch.prefetch(self._loop.readers, node, read, on_done)
+            resume = self._continuation(request)
+            self._deadlines[resume] = time.monotonic() + MAX_PREFETCH_SECONDS
+            self._start_timer()
+            prefetch.prefetch(self._loop.readers, node, read, partial(self._on_prefetched, operation, client, resume))
         else:
             self._record(operation, client, False)
             return False
@@ -109,7 +116,20 @@ class RequestPrefetcher:
 
     def _on_prefetched(self, operation: int, client: int, resume: Callable[[], None], has_read_disk: bool) -> None:
         self._record(operation, client, has_read_disk)
-        resume()
+        if self._deadlines.pop(resume, None) is not None:
+            resume()
+
+    def _start_timer(self) -> None:
+        if self._deadlines and not self._is_timer_running:
+            self._is_timer_running = True
+            self._loop.call_later(next(iter(self._deadlines.values())) - time.monotonic(), self._resume_overdue)
+
+    def _resume_overdue(self) -> None:
+        self._is_timer_running, now = False, time.monotonic()
+        for resume in [resume for resume, deadline in self._deadlines.items() if deadline <= now]:
+            del self._deadlines[resume]
+            resume()
+        self._start_timer()
 
     def _record(self, operation: int, client: int, has_read_disk: bool) -> None:
         if operation in _PREDICTED:
