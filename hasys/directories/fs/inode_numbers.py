@@ -146,7 +146,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         if number is None:
             return
         self.nodes.pop(number, None)
-        if node.name is None:
+        if node.name is None or self._has_lost_id(node, number):
             self._record_deletion(number)
             return
         location = _UNKNOWN_LOCATION  # Without a parent, the file has only hard links that were never looked up.
@@ -156,6 +156,12 @@ class StableInodeNumbers(LocalInodeNumbers):
                 location = Location(self.number_of(node.parent), node.inode & INODE_MASK, mark)
         self._deleted.pop(number, None)
         self.index.put(number, location)
+
+    def _has_lost_id(self, node: Node, number: int) -> bool:
+        """Return whether a rename across the boundary of an exclusion has retired the ID behind a number."""
+        if self._tree.root.inner is None or number >= _EXCLUDED_BIT:
+            return False
+        return node.id is None or stable_inode_number(node.id) != number
 
     def _record_deletion(self, number: int) -> None:
         self.index.put(number, None)
@@ -201,6 +207,8 @@ class StableInodeNumbers(LocalInodeNumbers):
                 on_found(None)
             self._tree.unref(node)
 
+        with suppress(OSError):  # A rename could lead the thread astray if it had to open the directory by name.
+            self._tree.open(node)
         prefetch.prefetch(self._readers, node, collect_names, on_listed)
 
     def _child_with_number(self, directory: Node, names: list[bytes], number: int) -> Node | None:
@@ -227,7 +235,7 @@ class StableInodeNumbers(LocalInodeNumbers):
             self.find(number, on_found)
 
     def _answer_finally(self, number: int, on_found: NodeCallback, node: Node | None) -> None:
-        if node is None:
+        if node is None and self.index.get(number) == _UNKNOWN_LOCATION:
             self._record_deletion(number)
         on_found(node)
 
