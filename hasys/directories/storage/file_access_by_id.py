@@ -20,6 +20,7 @@ from hasys.directories.fs.create_remove_rename import (
     undo_create,
     validate_entry_name,
 )
+from hasys.directories.fs.deleted_files import with_reclaimed_space
 from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, SYMLINK, Node, Tree
 from hasys.directories.fuse.thread_pool import Threads
 from hasys.directories.protocol import object_diff
@@ -253,7 +254,7 @@ class DiskStore:
         self._writeback.require_full_sync()  # The file is closed at once.
         with self._translating_errors():
             try:
-                return self._bulk.create_file(directory, validate_entry_name(name), state, data)
+                return with_reclaimed_space(self._bulk.create_file, directory, validate_entry_name(name), state, data)
             except PermissionError:
                 if not fs_syscalls.clear_immutable(self.tree.open(directory)):
                     raise
@@ -263,7 +264,7 @@ class DiskStore:
         """Apply a change. If an immutable or append-only flag prevents it, clear the flag and retry."""
         with self._translating_errors():
             try:
-                self._appliers[type(change)](change)
+                with_reclaimed_space(self._appliers[type(change)], change)
             except PermissionError:
                 if not self._clear_immutable(change):
                     raise
