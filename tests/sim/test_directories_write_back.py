@@ -95,6 +95,15 @@ def test_recursive_removal_needs_few_appends_to_the_log() -> None:
     assert primary.durable - before <= 5
 
 
+def test_recursive_removal_does_not_search_an_uncached_tree() -> None:
+    world, reads = ScriptedWorld(), iter(range(1000))
+    paths = build_tree(world)
+    world.app().primary.lookahead.disk_reads = lambda: next(reads)
+    for path in paths:
+        assert world.remove(path)
+    assert next(reads) == 2, "the counter is read before and after one directory"
+
+
 @pytest.mark.parametrize("survivor", ["n1", "n2"])
 def test_resync_after_an_interrupted_recursive_removal_is_exact(survivor: str) -> None:
     world = ScriptedWorld(3)

@@ -14,6 +14,7 @@ from hasys.directories.fs.dirty_pages import DirtyPageFlusher
 from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
+from hasys.directories.fs.prefetch import blocks_read
 from hasys.directories.fs.rename_requests import RenameHandlers
 from hasys.directories.fs.request_prefetcher import RequestPrefetcher
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
@@ -71,6 +72,8 @@ class FuseFileSystem:
             self.connection.handlers.update(group.handlers)
         self.connection.handlers[Op.STATFS] = self._statfs
         self.connection.prefetcher = RequestPrefetcher(context, loop)
+        if isinstance(replicator, Primary):
+            replicator.lookahead.disk_reads = blocks_read
         ready = self.connection.ready
         if isinstance(replicator, Primary) and not native.DISABLED_REASON:
             syncs = loop.syncs if isinstance(loop.syncs, native.extension.Syncs) else None

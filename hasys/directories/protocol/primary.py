@@ -100,7 +100,7 @@ class Primary:
         """The changes whose log records are being written, each with the number of its append."""
         self.logs_ahead = False
         """Whether directories are logged ahead of a recursive removal. Only write-back mode gains much from that."""
-        self._lookahead = RemovalLookahead(replica.objects)
+        self.lookahead = RemovalLookahead(replica.objects)
         self._replicated_id = b""
         self._id_sample = (0, b"")
         """A sequence number and the newest object ID at that time."""
@@ -335,7 +335,7 @@ class Primary:
         self.checkpoints.dirty = True
         records = intent_cache.build_records(self.replica.objects, added)
         if self.logs_ahead and len(touched) == 1 and type(touched[0]) is TouchedDirectory:
-            records += tuple(self._lookahead.add_records(self.checkpoints.cover, records[0], self._last_append))
+            records += tuple(self.lookahead.add_records(self.checkpoints.cover, records[0], self._last_append))
         self.stream.send(IntentRecords(records))
         self.replica.log.add(records, partial(self._on_log_append_durable, self._last_append))
 

@@ -6,7 +6,7 @@ An extra record is always safe. It only makes a resync compare one more director
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import islice
 
@@ -20,6 +20,8 @@ MIN_DIRECTORIES, MAX_DIRECTORIES = 16, 256
 RECENT_DIRECTORIES = 4
 MAX_DEPTH = 32
 """The number of levels that one search descends."""
+PAUSE_DIRECTORIES = 64
+"""The number of directories without a search after one has read the disk. All clients wait for such a read."""
 
 
 class RemovalLookahead:
@@ -33,6 +35,9 @@ class RemovalLookahead:
         self._cover: IntentCache | None = None
         self._recent: deque[ObjectId] = deque(maxlen=RECENT_DIRECTORIES)
         self._count = MIN_DIRECTORIES
+        self._pause = 0
+        self.disk_reads: Callable[[], int] = lambda: 0
+        """Returns a counter of the event loop's reads from the disk."""
 
     def add_records(self, cover: IntentCache, record: IntentRecord, append_number: int) -> Sequence[IntentRecord]:
         """Return the records to append together with that of a directory, after adding them to ``cover``."""
@@ -42,14 +47,19 @@ class RemovalLookahead:
         if record.id == ROOT:
             return ()
         self._recent.append(record.id)
-        if not any(map(self._is_gone, self._recent)):
+        self._pause = max(0, self._pause - 1)
+        if self._pause or not any(map(self._is_gone, self._recent)):
             return ()
         count, self._count = self._count, min(2 * self._count, MAX_DIRECTORIES)
         records: list[IntentRecord] = []
+        reads = self.disk_reads()
         with suppress(ApplyError), closing(self._find_unlogged(cover, record)) as found:
             for ahead in islice(found, count):
                 cover.add_unlogged_intents((TouchedDirectory(ahead.id),), append_number)
                 records.append(ahead)
+                if self.disk_reads() != reads:
+                    self._pause = PAUSE_DIRECTORIES
+                    break
         return records
 
     def _is_gone(self, directory: ObjectId) -> bool:
