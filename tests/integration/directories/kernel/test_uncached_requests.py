@@ -53,7 +53,11 @@ def test_only_threads_read_the_disk(
         rig.env.assert_identical()
 
 
-def test_other_requests_are_answered_while_the_disk_stands_still(tmp_path: Path) -> None:
+@pytest.mark.parametrize("fastpath", ["off"])
+def test_other_requests_are_answered_while_the_disk_stands_still(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fastpath: str
+) -> None:
+    monkeypatch.setenv("HASYS_FASTPATH", fastpath)
     with slow_primary(tmp_path) as rig, ThreadPoolExecutor() as clients:
         node = rig.env.nodes[0]
         (node.path / "deep").mkdir()
