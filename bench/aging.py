@@ -2,7 +2,7 @@
 
     python -m bench.aging [--rounds 200] [--service directory] [--json FILE]
 
-Requires root. The exit status is 1 if a figure still grows, or an acknowledged write was lost. See bench/README.md.
+Requires root. The exit status is 1 if a figure still grows, a process died, or a write was lost. See bench/README.md.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ from tests.support.lab.instrumented import Cluster, Lab
 VICTIM = "n2"
 """The only node that fails. A reboot would hide a leak, and so would a fence, which restarts the agent."""
 SWITCHOVERS_PER_ROUND = 5
-ROLES = ("node", "witness", "store", "guard", "agent", "hasys.directories")
+WORKER = "hasys.directories"
+ROLES = ("node", "witness", "store", "guard", "agent", WORKER)
 TOLERANCES = {"MiB": 1.0, "descriptors": 2, "threads": 2, "entries": 2}
 """By how much, in each unit, the last quarter may exceed the third."""
 
@@ -114,8 +115,9 @@ def summarize(samples: list[Sample]) -> list[tuple[str, ...]]:
         if unit == "pid":
             continue
         lows = [min(values[len(values) * n // 4 : len(values) * (n + 1) // 4]) for n in range(4)]
-        was_restarted = len({sample.get(f"{subject} pid") for sample in samples}) > 1
-        verdict = "restarted" if was_restarted else "GROWS" if lows[3] - lows[2] > TOLERANCES[unit] else "level"
+        verdict = "GROWS" if lows[3] - lows[2] > TOLERANCES[unit] else "level"
+        if len({sample.get(f"{subject} pid") for sample in samples}) > 1:
+            verdict = "restarted" if subject.startswith(VICTIM) or subject.endswith(WORKER) else "DIED"
         rows.append((key, *(f"{round(low, 1):g}" for low in lows), verdict))
     return rows
 
@@ -150,7 +152,7 @@ def main() -> int:
         print(f"{len(service.acknowledged())} acknowledged writes, {len(lost)} lost")
     rows = summarize(samples)
     print(format_table(("minimum in quarter", "1", "2", "3", "4", ""), rows))
-    return int(bool(lost) or any(row[-1] == "GROWS" for row in rows))
+    return int(bool(lost) or any(row[-1] in ("GROWS", "DIED") for row in rows))
 
 
 if __name__ == "__main__":
