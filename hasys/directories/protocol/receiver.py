@@ -7,8 +7,8 @@ from contextlib import suppress
 
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import STAGING
-from hasys.directories.protocol.environment_interfaces import LocalReplica, PeerConnection, Spool
-from hasys.directories.protocol.messages import ReplicaFailed, ToReceiver
+from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, PeerConnection, Spool
+from hasys.directories.protocol.messages import Located, ReplicaFailed, ToReceiver
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError
@@ -36,6 +36,10 @@ class Receiver:
         """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None
         """Called before a primary is accepted, with the exclusions that it has announced. It may call :meth:`stop`."""
+        self.prefetch_located: Callable[[Located, Callback], bool] = lambda _message, _on_done: False
+        """Returns True if it reads the object from the disk first, in which case it calls the callback later."""
+        self.release_located: Callable[[LocatedObjects], None] = LocatedObjects.clear
+        """Releases the objects of a connection that has ended, at once or gradually."""
         self.replicated_id = b""
         """The ID after which the objects of this node's last primary may have reached no other replica, if any."""
         self._on_ended = on_ended
@@ -136,4 +140,5 @@ class Receiver:
         """Make this session the active one, and close the previous one."""
         if self._session is not None and self._session is not session:
             self._session.close(msg("directory_replica.other_primary_connected", "another primary has connected"))
+            self._session.located.clear()  # A resync must not find objects that are still in use.
         self._session, self._pending_session = session, None

@@ -92,6 +92,8 @@ class SessionOwner(Protocol):
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
     replicated_id: bytes
+    prefetch_located: Callable[[Located, Callback], bool]
+    release_located: Callable[[LocatedObjects], None]
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
     on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
@@ -130,6 +132,8 @@ class ReceiverSession:
         """Whether a disk write has to complete before the next message is processed."""
         self._draining = False
         self._queue: deque[tuple[int, ToReceiver]] = deque()
+        self._prefetching: set[Located] = set()
+        """The queued messages whose objects are being read from the disk, in parallel."""
         self.done = 0
         self.confirmed = 0
         self._failure_count = 0
@@ -153,13 +157,26 @@ class ReceiverSession:
 
     def on_message(self, number: int, message: ToReceiver) -> None:
         """Process a message, or queue it while the session is paused. A ``Ping`` is always answered at once."""
-        if self._paused or self._queue:
+        if type(message) is Located and self._start_prefetch(message):
+            self._queue.append((number, message))
+        elif self._paused or self._queue:
             if type(message) is Ping:
                 self.send(Alive())
             else:
                 self._queue.append((number, message))
         elif self._open:
             self._dispatch(number, message)
+
+    def _start_prefetch(self, message: Located) -> bool:
+        is_replicating = self._open and self._resync is None and not self._is_spooling()
+        if is_replicating and self._owner.prefetch_located(message, partial(self._on_prefetched, message)):
+            self._prefetching.add(message)
+        return self._open and message in self._prefetching
+
+    def _on_prefetched(self, message: Located) -> None:
+        self._prefetching.discard(message)
+        if not self._paused:
+            self._resume_message_processing(None)
 
     def can_use_fast_path(self) -> bool:
         """Return whether no message is queued and no resync, batch or listing is in progress."""
@@ -185,6 +202,8 @@ class ReceiverSession:
             return  # the disk write completed at once, inside the loop below
         self._draining = True
         while self._queue and not self._paused and self._open:
+            if type(first := self._queue[0][1]) is Located and first in self._prefetching:
+                break
             self._dispatch(*self._queue.popleft())
         self._draining = False
         self.acknowledge_applied()
@@ -209,7 +228,10 @@ class ReceiverSession:
             self._open = False
             self._queue.clear()
             self._deferred.settle()
-            self.located.clear()
+            if self._resync is None and not (self._async_receiver and self._async_receiver.is_applying):
+                self._owner.release_located(self.located)
+            else:  # Staged objects cannot be discarded while they are in use.
+                self.located.clear()
             if self._async_receiver is not None and self._owner.is_active(self):
                 self._async_receiver.pause()
 

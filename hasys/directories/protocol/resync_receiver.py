@@ -108,6 +108,12 @@ class LocatedObjects:
         for id in [id for id in self._ids if id != ROOT and self._objects.location(id) is None]:
             self.forget(id)
 
+    def forget_some(self, count: int) -> bool:
+        """Release up to ``count`` objects, and return whether any are left."""
+        for _ in range(min(count, len(self._ids))):
+            self._objects.forget(self._ids.pop())
+        return bool(self._ids)
+
     def clear(self) -> None:
         """Release all objects, for example because the connection has ended."""
         for id in self._ids:

@@ -407,6 +407,11 @@ class DiskStore:
         """Record that the FUSE file system has written to a file directly."""
         self._writeback.record_write(node)
 
+    def apply_primary_mtimes(self) -> None:
+        """Give all written files the modification times that they have on the primary."""
+        for node in list(self._writeback.written):
+            self._writeback.apply_primary_mtime(node)
+
     def enable_selective_sync(self, count_failed_fsyncs: Callable[[], int], *, is_synced: bool) -> None:
         """See :meth:`hasys.directories.storage.writeback.Writeback.enable_selective_sync`."""
         self._writeback.enable_selective_sync(count_failed_fsyncs, is_synced=is_synced)

@@ -40,6 +40,7 @@ from hasys.directories.worker.exclusion_overrides import (
 )
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
+from hasys.directories.worker.receiver_background import ReceiverBackground
 from hasys.directories.worker.replicated_id_file import ReplicatedIdFile
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.coded_messages import concat, msg
@@ -392,6 +393,8 @@ class Worker:
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, spool)
         self._receiver.replicated_id = self._replicated_id_file.id
+        background = ReceiverBackground(self._loop, opened.disks.values())
+        self._receiver.prefetch_located, self._receiver.release_located = background.prefetch, background.release
         self._receiver.on_backup = self._on_resync_backup_created
         self._receiver.on_divergence = self._report_divergence
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
