@@ -244,7 +244,7 @@ class ReceiverSession:
             self._apply_change(number, cast(Change, message))
         else:
             self._handle_control(number, message)
-        if number > self.done:
+        if number > self.done and type(message) is not Located:  # Its number may be that of the next change.
             if type(message) is Flush and self.confirmed == self.done:
                 self.confirmed = number  # the Flushed reply acknowledges it
             self.done = number

@@ -1,0 +1,28 @@
+"""Test that a replica acknowledges only changes that it has applied."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.directories.protocol.changes import Written
+from hasys.directories.protocol.messages import ToReceiver
+from hasys.directories.protocol.receiver_session import ReceiverSession
+from tests.sim.directories.scripted import ScriptedWorld
+
+
+def test_location_of_a_file_does_not_acknowledge_the_write_that_follows(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A read from the socket can end between the two frames."""
+    world, on_message, in_transit = ScriptedWorld(), ReceiverSession.on_message, list[ToReceiver]()
+    world.create("f")
+    world.app().primary.forget(world.object_id("f"))
+
+    def deliver_until_write(session: ReceiverSession, number: int, message: ToReceiver) -> None:
+        if in_transit or isinstance(message, Written):
+            in_transit.append(message)
+        else:
+            on_message(session, number, message)
+
+    monkeypatch.setattr(ReceiverSession, "on_message", deliver_until_write)
+    assert world.write("f", "text")
+    assert in_transit
+    assert set(world.members()) == {"n1"}
