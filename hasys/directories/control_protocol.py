@@ -86,6 +86,8 @@ class Settings:
     """Whether every member understands :class:`hasys.directories.protocol.messages.ExclusionsInUse`."""
     write_back: tuple[str, ...] = ()
     """The names of the directories in write-back mode. Only a primary uses this, so a change restarts no worker."""
+    departing: tuple[str, ...] = ()
+    """The other nodes at this site that are shutting down."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -191,6 +191,15 @@ class Primary:
         """Stop waiting for a node that the agent knows to be dead."""
         self._replicas.mark_node_dead(node)
 
+    def set_departing_nodes(self, nodes: Iterable[str]) -> None:
+        """Set the nodes that are shutting down. No write waits for them to become unreachable."""
+        self._replicas.departures.update(nodes)
+        self._replicas.reconcile_in_sync_set()
+
+    def is_departing(self, node: str) -> bool:
+        """Return whether a node is shutting down, so that the worker should not connect to it."""
+        return node in self._replicas.departures
+
     def on_message(self, node: str, link: PeerConnection, number: int, message: ToPrimary) -> None:
         """Handle a frame from a receiver."""
         if type(message) is Applied or type(message) is Flushed:

@@ -17,6 +17,7 @@ from hasys.directories.protocol.change_map import KnownChanges, RemoteHistory
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
 from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
+from hasys.directories.protocol.departures import DEPARTURE_REASON, Departures
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica, PeerConnection
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
@@ -105,6 +106,7 @@ class ReplicaSet:
         """A placeholder until :meth:`begin`."""
         self.now = 0.0
         self.schedule_step: Callable[[], None] = lambda: None
+        self.departures = Departures()
         self.async_senders: dict[str, AsyncSender] = {}
         """The senders for asynchronous replicas, by node. These replicas are not members of the in-sync set."""
         self._replica = replica
@@ -181,6 +183,8 @@ class ReplicaSet:
         """
         elapsed, self.now = now - self.now, now
         self._stream.change_map.prune(self._replica.log.durable_checkpoints())
+        self.departures.advance_time(elapsed)
+        self._disconnect_departing_replicas()
         for peer in list(self.peers.values()):
             if peer.seen_since_tick:
                 peer.last_seen, peer.seen_since_tick = now, False
@@ -208,7 +212,13 @@ class ReplicaSet:
 
     def replica_drop_reason(self, node: str) -> str:
         """Return why this primary dropped the node's replica, or an empty string if it did not."""
-        return self._drop_reasons.get(node, "")
+        return DEPARTURE_REASON if node in self.departures else self._drop_reasons.get(node, "")
+
+    def _disconnect_departing_replicas(self) -> None:
+        """Disconnect the nodes that are shutting down and have left the in-sync set, so that they do not rejoin it."""
+        for peer in list(self.peers.values()):
+            if peer.node in self.departures and peer.node not in self._in_sync_set.needed():
+                self.disconnect(peer, DEPARTURE_REASON)
 
     def disconnect(self, peer: Peer, reason: str) -> None:
         """Close the connection to a replica."""
@@ -565,6 +575,7 @@ class ReplicaSet:
 
     def on_in_sync_set_changed(self) -> None:
         """Send the current in-sync set to the replicas, and update their states to match it."""
+        self._disconnect_departing_replicas()
         record = self._in_sync_set.record
         self._unverified.intersection_update(self._in_sync_set.needed())
         for node in record.members:
@@ -638,6 +649,8 @@ class ReplicaSet:
             return True  # it has left the group
         if node in self.async_senders:
             return True  # it is at another site
+        if node in self.departures and (self.checkpoints.dirty or (peer is None and self._is_app_waiting())):
+            return True  # it is shutting down; the replica of an idle group stays, so that it can start alone later
         if not self._is_app_waiting():
             return False
         if peer is not None and peer.state >= PeerState.RESYNCING:

@@ -87,6 +87,7 @@ class PrimaryRole:
         self._spools: dict[str, SpoolFile] = {}
         """The spools for the replicas at another site, by node."""
         self._configure_async_replicas()
+        self._primary.set_departing_nodes(settings.departing)
         self._handover_node = ""
         self._outdated: set[str] = set()
         """The remote replicas that have been reported as outdated."""
@@ -115,6 +116,7 @@ class PrimaryRole:
         previous, self.settings = self.settings, settings
         self._primary.configure((settings.node, *settings.peers), _replication_limits(settings))
         self._configure_async_replicas()
+        self._primary.set_departing_nodes(settings.departing)
         for name in self.write_back:  # The kernel's cache stays in use until the unmount.
             self._file_systems[name].connection.replies_early = name in settings.write_back
         for node in previous.peers.keys() - settings.peers.keys():
@@ -250,6 +252,9 @@ class PrimaryRole:
 
     # ------------------------------------------------------------ connections
     def _dial(self, node: str, peer: Peer) -> None:
+        if self._primary.is_departing(node):  # A resync that the shutdown interrupts would leave it inconsistent.
+            self._loop.call_later(TICK_SECONDS, partial(self._redial, node))
+            return
         settings, first = self.settings, self._lossy_connections.get(node, 0) % max(1, len(peer.addresses))
         addresses = (*peer.addresses[first:], *peer.addresses[:first])
 
@@ -432,7 +437,7 @@ class PrimaryRole:
         if since is None or since[0] != is_member:
             since = self._membership_since[node] = is_member, round(time.time(), 1)
         peer = self._primary.peers.get(node)
-        if is_member and (peer is None or peer.state < PeerState.RESYNCING):
+        if is_member and (peer is None or peer.state < PeerState.RESYNCING or self._primary.is_departing(node)):
             return PeerStatus(True, since[1], reason)
         if is_member:
             return PeerStatus(True, since[1])

@@ -114,7 +114,9 @@ class ObjectCache:
             return {ref.name}
         if obj.WhichOneof("kind") == "node":
             self._track_spec_change(self.nodes.get(ref.name), obj.node)
-            self.nodes[ref.name] = obj.node
+            old_node, self.nodes[ref.name] = self.nodes.get(ref.name, obj.node), obj.node
+            if old_node.status.shutdown_boot_id != obj.node.status.shutdown_boot_id:
+                return set(self.groups)  # Their primaries stop or resume replicating to that node.
         if obj.WhichOneof("kind") == "fencing":
             self.fencings[ref.name] = obj.fencing
         if obj.WhichOneof("kind") == "cluster":

@@ -206,7 +206,8 @@ class Node:
         world = self.world
         primary.tick(world.clock.now)
         for node in world.nodes.values():
-            if node is not self and node.name not in primary.peers and world.can_reach(self, node):
+            is_wanted = node.name not in primary.peers and not primary.is_departing(node.name)
+            if node is not self and is_wanted and world.can_reach(self, node):
                 world.connect(self, node, process, primary)
         self.drive_resync(process, primary)
         process.later(0.2, partial(self._tick, process, primary))

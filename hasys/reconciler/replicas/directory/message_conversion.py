@@ -148,6 +148,7 @@ def build_worker_settings(
         key=str(local.key),
         data_dir=str(local.data_dir),
         loss_timeout=local.loss_timeout,
+        departing=tuple(node for node in find_departing_nodes(cache, local.node) if node not in remote),
         join_limit=min(limits, default=0),
         compare_every=min(filter(None, intervals), default=0.0),
         announces_exclusions=cache.level >= cluster_level.ROUTINE_OPERATIONS,
@@ -380,6 +381,15 @@ def _without_metrics(status: pb.CopyStatus) -> pb.CopyStatus:
 def find_lost_nodes(cache: ObjectCache, local_node: str) -> tuple[str, ...]:
     """Return the other nodes that the cluster considers lost."""
     return tuple(name for name, node in cache.nodes.items() if node.status.state == "Lost" and name != local_node)
+
+
+def find_departing_nodes(cache: ObjectCache, local_node: str) -> tuple[str, ...]:
+    """Return the nodes that are shutting down, unless this one is too.
+
+    Nodes that shut down together replicate to the end, because any of them may be the only one that boots again.
+    """
+    departing = tuple(name for name, node in cache.nodes.items() if node.status.shutdown_boot_id)
+    return () if local_node in departing else departing
 
 
 def in_sync_membership_events(
