@@ -93,10 +93,9 @@ class StagingDirectory:
         return backups
 
     def _restore_layout(self, backup_name: str, original_paths: Mapping[bytes, bytes]) -> None:
-        metadata_fd = os.open(self._metadata_path(""), _DIRECTORY_FLAGS)
-        try:
+        with suppress(OSError):  # The objects then keep their numbered names.
+            metadata_fd = os.open(self._metadata_path(""), _DIRECTORY_FLAGS)
             restore_backup_layout(metadata_fd, backup_name, original_paths)
-        finally:
             os.close(metadata_fd)
 
     def create_spare_backup_directory(self) -> None:
