@@ -162,6 +162,10 @@ class ReplicaMetadata:
     """
     released: bool = False
     """Whether the group was deleted or the node left it, so that the directories have been ordinary ones since."""
+    former_line: str = ""
+    """The timeline that the replica left because of changes by other programs, if its log has records for them all."""
+    added_empty: tuple[str, ...] = ()
+    """The directories that were empty here when they were added, until a resync has filled them."""
 
     def newest_in_sync_set(self, record: CopySet) -> CopySet:
         """Return the newer of this replica's in-sync set and the store's ``record``.

@@ -8,7 +8,7 @@ from stat import S_IFREG
 
 import pytest
 
-from hasys.directories.protocol import object_ids, verification_mismatches
+from hasys.directories.protocol import object_ids, unlogged_changes, verification_mismatches
 from hasys.directories.protocol.changes import ROOT, STAGING, Renamed
 from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord
 from hasys.directories.protocol.messages import StartResync
@@ -266,6 +266,102 @@ def test_interrupted_first_sync_does_not_keep_its_own_partial_files() -> None:
     node.start_worker()
     _recover(world)
     assert world.backup_text("n2") == ""
+
+
+def _return_after_inspection(world: ScriptedWorld, *records: IntentRecord) -> None:
+    """Boot n2 with the records of its inspection, and with the metadata of a replica that was modified."""
+    node = world.nodes["n2"]
+    world.partitions.add(frozenset(("n1", "n2")))
+    node.boot()
+    assert node.receiver is not None
+    store = node.receiver.replica.metadata_store
+    node.receiver.replica.log.add((unlogged_changes.NOTICE, *records), lambda: None)
+    store.write(replace(store.metadata, line="", former_line=store.metadata.line), lambda: None)
+    world.run(2)
+    world.partitions.clear()
+
+
+def _suspect(world: ScriptedWorld, path: str) -> IntentRecord:
+    parent, _, name = path.rpartition("/")
+    ancestors = (world.object_id(parent),) if parent else ()
+    return unlogged_changes.object_record(world.object_id(path), ancestors, name.encode())
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "rename", "remove"])
+def test_offline_change_keeps_the_changed_file_but_not_an_outdated_one(meanwhile: str) -> None:
+    world = _cluster(LARGE_TEXT)
+    record = _suspect(world, "d/f")
+    world.nodes["n2"].crash()
+    _corrupt(world, "n2")
+    assert world.write("busy", "new!")
+    if meanwhile == "rename":
+        assert world.rename("d/f", "g")
+    elif meanwhile == "remove":
+        assert world.remove("d/f")
+        assert world.remove("d")
+    _return_after_inspection(world, record)
+    _recover(world)
+    assert world.backup_text("n2") == f"the rot!{LARGE_TEXT[8:]}"
+
+
+@pytest.mark.parametrize("is_equal", [True, False])
+def test_copy_without_an_id_is_compared_and_kept_only_if_it_differs(is_equal: bool) -> None:
+    world = _cluster(LARGE_TEXT)
+    world.nodes["n2"].crash()
+    world.nodes["n2"].disk.apply("set", _inode(world, "n2", "d/f"), {"id": b""})
+    (_settle_disk if is_equal else _corrupt)(world, "n2")
+    _return_after_inspection(world, _suspect(world, "d"))
+    _recover(world)
+    assert world.backup_text("n2") == ("" if is_equal else f"the rot!{LARGE_TEXT[8:]}")
+
+
+def test_file_of_an_added_directory_is_compared_whenever_it_is_renamed() -> None:
+    for delay in range(40):
+        world = _cluster()
+        for path in ("d/a", "d/a/b", "d/a/b/c"):
+            world.create(path, directory=True)
+        world.rename("d/f", "d/a/b/c/f")
+        world.run(5)
+        world.nodes["n2"].crash()
+        _corrupt(world, "n2", "d/a/b/c/f")
+        assert world.write("busy", "new!")
+        world.resync_interval = 0.05
+        _return_after_inspection(world, *unlogged_changes.tree_records(world.object_id("d"), b"d"))
+        world.run(0.1 * delay)
+        assert world.rename("d/a/b/c/f", "d/f")
+        _recover(world)
+        assert world.backup_text("n2") == "the rot!"
+
+
+@pytest.mark.parametrize("write_back", [False, True])
+@pytest.mark.parametrize("has_id", [True, False])
+def test_offline_change_survives_random_writes_and_power_losses(write_back: bool, has_id: bool) -> None:
+    for seed in seed_range(15):
+        world = _cluster(LARGE_TEXT)
+        world.write_back = write_back
+        world.move_group("n1")
+        _recover(world)
+        node, record = world.nodes["n2"], _suspect(world, "d/f" if has_id else "d")
+        node.crash()
+        if not has_id:
+            node.disk.apply("set", _inode(world, "n2", "d/f"), {"id": b""})
+        _corrupt(world, "n2")
+        world.rng.seed(seed)
+        world.workload_enabled, world.resync_interval = True, 0.05
+        _return_after_inspection(world, record)
+        for _ in range(3):
+            world.run(world.rng.uniform(0, 3))
+            node.crash()
+            node.boot()
+        world.run(5)
+        world.workload_enabled = False
+        _recover(world)
+        assert any(b"rot!" in inode.blocks.values() for inode in _backed_up_inodes(world)), seed
+
+
+def _backed_up_inodes(world: ScriptedWorld) -> list[Inode]:
+    tree = world.nodes["n2"].disk.tree
+    return [tree.inodes[number] for number in tree.reachable(2)]
 
 
 def _leave_in_staging(world: ScriptedWorld, name: bytes) -> None:

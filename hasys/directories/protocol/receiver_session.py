@@ -71,7 +71,7 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.name_snapshots import NameSnapshots
 from hasys.directories.protocol.provisional_records import DeferredRecords
-from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.resync_queue import ALL_EXTENTS, BACKED_UP_REASON
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
 from hasys.directories.protocol.wire import pack
@@ -254,6 +254,7 @@ class ReceiverSession:
             self._snapshots.on_change(change)
         try:
             if self._resync is not None:
+                self._request_resync_of(number, self._resync.records_hidden_by(change))
                 self._resync.apply(change)
             else:
                 self._objects.apply(change)
@@ -261,6 +262,11 @@ class ReceiverSession:
                 self.located.add_created(change.id)
         except ApplyError as e:
             self._report_failure(number, affected_records(change), e)
+
+    def _request_resync_of(self, number: int, records: tuple[IntentRecord, ...]) -> None:
+        """Have the next pass of the resync cover these records. The primary does not show this as an error."""
+        if records:
+            self._report_failure(number, records, ApplyError(BACKED_UP_REASON))
 
     def _report_failure(self, number: int, records: tuple[IntentRecord, ...], error: ApplyError) -> None:
         """Send ``ApplyFailed``. Outside a resync, also close the connection."""
@@ -323,7 +329,7 @@ class ReceiverSession:
                 self.located.forget(id)
             case IntentRecords(records):
                 if resync is not None:
-                    resync.mark_mismatches_for_backup(verification_mismatches.mismatched_ids(records))
+                    resync.suspects.add(records)
                 if resync is not None or not self._deferred.defer(records):
                     log.add(records, self._pause_until_callback())
             case Flush(id, data_only):
@@ -360,6 +366,9 @@ class ReceiverSession:
                     log.mark_durable(name, lambda: None)
             case Unchanged(time):
                 self._advance_replicated_until(time)
+            case Listing() if resync is not None and (adoptions := resync.suspects.prepare_adoptions(message)):
+                self._request_resync_of(number, adoptions)
+                log.add(adoptions, self._pause_until_callback(partial(self._handle_control, number, message)))
             case Listing(step=step) | PartialListing(step=step) if resync is not None or step == ListingStep.VERIFY:
                 self._on_directory_listing(number, resync or self._get_or_create_resync_receiver(), message)
             case PutObject(parent, _, state):
@@ -438,6 +447,9 @@ class ReceiverSession:
         self._resync = ResyncReceiver(self._objects, self.located, preserve_all, self._owner.replicated_id)
         on_stored = self._pause_until_callback()
         metadata = replace(metadata_store.metadata, joining=True, line=timeline)
+        self._resync.suspects.added_empty = metadata.added_empty
+        if preserve_all or message.full:
+            metadata = replace(metadata, former_line="")
         if message.full:
             log.clear(partial(metadata_store.write, metadata, on_stored))
         else:
@@ -449,6 +461,8 @@ class ReceiverSession:
         Also returns the timeline to store, which makes a resync that follows an interruption decide the same.
         """
         metadata = self._replica.metadata_store.metadata
+        if not message.full and metadata.former_line and metadata.former_line == self._primary_timeline:
+            message = replace(message, back_up=False)  # the log names everything that other programs have changed
         if self._diverged_from and not message.back_up:
             return True, ""  # both nodes wrote on one timeline, so the log does not prove that a version is outdated
         if not message.full:

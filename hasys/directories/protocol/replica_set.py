@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-from hasys.directories.protocol import messages, provisional_records
+from hasys.directories.protocol import messages, provisional_records, unlogged_changes
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_map import KnownChanges, RemoteHistory
 from hasys.directories.protocol.change_stream import ChangeStream
@@ -342,8 +342,9 @@ class ReplicaSet:
         if self._backoff.is_delayed(peer.node, self.now):
             return self.reconcile_in_sync_set()
         if peer.async_sender is not None and not peer.inconsistent and not peer.records:
-            common, _ = self._differences(peer)
-            if common is not None or peer.timeline == record.line:
+            common, records = self._differences(peer)
+            # A batch would not preserve the versions that it replaces.
+            if (common is not None or peer.timeline == record.line) and unlogged_changes.NOTICE not in records:
                 return self._resume_async_batches(peer, common or UNKNOWN_CHECKPOINT)
         if peer.identical and peer.async_sender is None and record.members.get(peer.node) == peer.incarnation:
             peer.state, peer.required_from, peer.done = PeerState.IN_SYNC, self._stream.number + 1, self._stream.number
@@ -351,7 +352,7 @@ class ReplicaSet:
             common, records = self._differences(peer)
             self._stream.send_to_receiver(peer, messages.StartResync(common is None, peer.timeline != record.line))
             send, located = partial(self._stream.send_to_receiver, peer), self._stream.located
-            foreign = common is None and not peer.timeline
+            foreign = (common is None and not peer.timeline) or unlogged_changes.NOTICE in records
             options = self._resync_options(peer, common, records)
             peer.join = ResyncSender(
                 self._replica.objects, send, located, common, records, self.id_generator.max_id(), foreign, options

@@ -8,7 +8,7 @@ then superseded that version or never acknowledged it. Every other version is pr
 
 * all of them, if the replica has diverged from the primary or shares no checkpoint with it;
 * mismatched files, and the entries of mismatched directories (see
-  :mod:`hasys.directories.protocol.verification_mismatches`);
+  :mod:`hasys.directories.protocol.suspects`), and displaced directories, which may contain such files;
 * objects that this node created in write-back mode and that the primary may never have received;
 * objects without an ID, because replication did not create them;
 * objects that are or contain excluded files, because no other node has those.
@@ -42,6 +42,7 @@ from hasys.directories.protocol.changes import (
     Renamed,
     Written,
 )
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject
 from hasys.directories.protocol.object_ids import is_generated_after, preexisting_id
@@ -55,6 +56,7 @@ from hasys.directories.protocol.storage_interfaces import (
     ObjectState,
     ObjectStore,
 )
+from hasys.directories.protocol.suspects import Suspects
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import NO_TIMELINE
 
@@ -171,7 +173,7 @@ class ResyncReceiver:
         self._objects = objects
         self._located = located
         self._preserve_all = preserve_all
-        self._mismatched: set[ObjectId] = set()
+        self.suspects = Suspects(objects)
         self._backup_dirs: Sequence[str] = ()
         """The backup directories that this resync last created before its end, to free disk space."""
         self._replaceable = CompactIdSet()
@@ -183,15 +185,12 @@ class ResyncReceiver:
         """The original path of each preserved object, by its name in the staging directory."""
         self._cursors: dict[ObjectId, _ListingCursor] = {}
 
-    def mark_mismatches_for_backup(self, ids: Iterable[ObjectId]) -> None:
-        """Mark objects that a verification found to differ, so that the resync backs up what it replaces.
+    def _needs_backup(self, id: ObjectId, parent: ObjectId = b"") -> bool:
+        return id not in self._replaceable and (self._preserve_all or self.suspects.includes(id, parent))
 
-        This preserves this replica's version of these files, and the entries that these directories lose.
-        """
-        self._mismatched.update(ids)
-
-    def _needs_backup(self, id: ObjectId) -> bool:
-        return (self._preserve_all or id in self._mismatched) and id not in self._replaceable
+    def records_hidden_by(self, change: Change) -> tuple[IntentRecord, ...]:
+        """Return the records for the objects that a change may hide from the comparison."""
+        return tuple(record for record in self.suspects.take_moved(change) if record.id not in self._replaceable)
 
     # ---- concurrent changes
 
@@ -203,12 +202,12 @@ class ResyncReceiver:
         match change:
             case Removed(parent, name, id):
                 self._check_name_has_id(parent, name, id)
-                if self._needs_backup(id):
+                if self._needs_backup(id, parent):
                     return self._move_to_staging(parent, name, id, preserve=True)
             case Renamed(parent, name, to, new, id, replaced):
                 self._check_name_has_id(parent, name, id)
                 self._check_name_has_id(to, new, replaced)
-                if replaced and not change.exchange and self._needs_backup(replaced):
+                if replaced and not change.exchange and self._needs_backup(replaced, to):
                     self._move_to_staging(to, new, replaced, preserve=True)
             case Written(id) | Allocated(id):
                 self._back_up_before_change(id)
@@ -230,7 +229,7 @@ class ResyncReceiver:
         """Record that the primary has this name. ``id`` is given if the object itself is new."""
         if parent in self._cursors:
             self._cursors[parent].created.add(name)
-        if id is not None and (self._preserve_all or id in self._mismatched):
+        if id is not None and (self._preserve_all or self.suspects.is_compared(id, parent)):
             self._replaceable.add(id)
 
     def _check_name_has_id(self, parent: ObjectId, name: bytes, id: ObjectId) -> None:
@@ -261,8 +260,9 @@ class ResyncReceiver:
         is_backup = preserve or (
             not self._preserve_all
             and (
-                parent in self._mismatched
-                or self._needs_backup(id)
+                self.suspects.includes(parent)
+                or self._needs_backup(id, parent)
+                or self._may_contain_suspects(parent, name)
                 or is_generated_after(id, self._replicated_id)
                 or self._objects.contains_excluded(parent, name)
             )
@@ -275,6 +275,11 @@ class ResyncReceiver:
             self._staged.pop(id, None)
         else:
             self._staged.setdefault(id, staged_name)
+
+    def _may_contain_suspects(self, parent: ObjectId, name: bytes) -> bool:
+        # The records cannot tell: an earlier resync may have moved their objects.
+        entry = self._objects.entry(parent, name) if self.suspects else None
+        return entry is not None and S_ISDIR(entry.mode)
 
     def _record_original_path(self, staged_name: bytes, parent: ObjectId, name: bytes) -> None:
         names = [name]
@@ -398,7 +403,7 @@ class ResyncReceiver:
         return {
             name: (id, digest)
             for name, id, digest in message.entries
-            if id not in staged_ids and id not in self._located
+            if id not in staged_ids and id not in self._located and self.suspects.may_adopt(id, message.directory)
         }
 
     def place_existing_object(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:

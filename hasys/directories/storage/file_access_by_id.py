@@ -55,7 +55,7 @@ from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
 from hasys.linux import selinux
 from hasys.model.coded_messages import msg
-from hasys.model.directory_exclusions import child_exclusion
+from hasys.model.directory_exclusions import EXCLUDED, child_exclusion
 
 DISK_ERROR_PREFIX = "the disk answers"
 """The start of the message for an operation that failed because of the replica's disk."""
@@ -157,6 +157,10 @@ class DiskStore:
         parent = self._require_node(directory)
         with self._translating_errors():
             entries = self._bulk.entries(parent, selected, depth, adoptable)
+        if parent.inner is not None:  # The log may have names that were excluded later.
+            entries = [
+                e for e in entries if child_exclusion(parent.inner, e.name, modes.S_ISDIR(e.mode)) is not EXCLUDED
+            ]
         for entry in entries if depth else ():
             if not entry.digest:
                 self.locate(entry.id, directory, entry.name)

@@ -58,7 +58,9 @@ class MetadataFile:
     def write(self, metadata: ReplicaMetadata, on_done: Callback) -> None:
         """Write the metadata, and call ``on_done`` once it and all earlier jobs of the same writer are on disk."""
         if metadata.line:  # A resync has ended or the replica has become the primary, so it is on a timeline again.
-            metadata = replace(metadata, modified=False, released=False)
+            metadata = replace(metadata, modified=False, released=False, former_line="")
+        if not metadata.line or (self.metadata.joining and not metadata.joining):
+            metadata = replace(metadata, added_empty=())
         self.metadata = metadata
         self.initialized = True
         self._serial += 1
