@@ -87,6 +87,14 @@ def fingerprints(directory: int, names: list[bytes], birth_time: int, /) -> list
 def load_entries(directory: int, names: list[bytes], max_size: int, /) -> None:
     """Read the inodes of these entries into the kernel's cache, and the data of files of up to ``max_size`` bytes."""
 
+def select_inodes(
+    table: bytes | memoryview, record_bytes: int, record_format: int, ranges: bytes, /
+) -> list[tuple[int, int]]:
+    """Return the index and the ctime of each inode that has a name, and a ctime in one of the ranges."""
+
+def select_names(directory: int, ranges: bytes, by_inode: bool, /) -> tuple[int, list[bytes]]:
+    """Read the next part of a directory, as :func:`hasys.directories.storage.tree_walk.read_names` yields it."""
+
 def entries(
     directory: int,
     names: list[bytes],

@@ -1,5 +1,6 @@
 /* The module definition, and helper functions that the other files share. */
 
+#include "change_scan.h"
 #include "fastpath.h"
 
 #include <errno.h>
@@ -71,6 +72,8 @@ static PyMethodDef functions[] = {
     {"fingerprints", fingerprint_entries, METH_VARARGS, "See ObjectStore.fingerprint_entries."},
     {"load_entries", load_entries, METH_VARARGS, "See background_reads.read_entries."},
     {"handle_events", handle_events, METH_VARARGS, "Repeat EventLoop._handle_events until the loop has other work."},
+    {"select_inodes", select_inodes, METH_VARARGS, "Select the inodes of a table by their ctimes."},
+    {"select_names", select_names, METH_VARARGS, "Read a part of a directory, and select some of its names."},
     {NULL, NULL, 0, NULL},
 };
 static struct PyModuleDef definition = {

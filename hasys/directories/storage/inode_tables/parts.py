@@ -1,0 +1,26 @@
+"""What the readers of inode tables have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import IntEnum
+from typing import TypeAlias
+
+from hasys.directories.storage.tree_walk import FileFilter
+
+Selection: TypeAlias = tuple[int, dict[int, int]]
+"""The number of inodes that were read, and the ctimes of the selected ones by inode number."""
+Part: TypeAlias = Callable[[FileFilter], Selection]
+"""Reads a part of the tables. Several parts are read at once."""
+
+
+class RecordFormat(IntEnum):
+    """The structures that the native extension can search."""
+
+    EXT4_INODE = 0
+    XFS_BULKSTAT = 1
+    XFS_DINODE = 2
+
+
+class UnusableTablesError(OSError):
+    """The tables cannot be read in this way, so a slower method has to be used."""

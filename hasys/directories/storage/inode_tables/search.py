@@ -1,0 +1,76 @@
+"""Search the inode tables of a file system, if it has tables that can be read."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from stat import S_ISBLK
+
+from hasys.directories import native
+from hasys.directories.fuse.mount import mount_table
+from hasys.directories.storage.inode_tables import xfs
+from hasys.directories.storage.inode_tables.ext4 import Ext4Tables
+from hasys.directories.storage.inode_tables.parts import Part, UnusableTablesError
+from hasys.directories.storage.inode_tables.xfs_device import XfsDevice
+from hasys.directories.storage.scan_threads import run_tasks
+from hasys.directories.storage.tree_walk import FileFilter
+from hasys.model.mount_table import Mount
+
+MAX_FOUND = 200_000
+"""The search is abandoned when it has found more inodes than this, which bounds its memory."""
+
+
+def find_inodes(
+    directory: int, periods: Sequence[tuple[int, int]], on_progress: Callable[[int], None]
+) -> set[int] | None:
+    """Return the inodes on the file system of an open directory whose ctime is in one of the periods.
+
+    Returns None if the tables cannot be used. ``on_progress`` receives the number of inodes in each part that was read.
+    """
+    own, found = os.fstat(directory), dict[int, int]()
+    # The directory itself must be found by its exact ctime, as evidence that the tables were understood.
+    wanted = FileFilter.from_ranges((*periods, (own.st_ctime_ns, own.st_ctime_ns)))
+
+    def read(part: Part) -> tuple[()]:
+        count, selected = part(wanted)
+        found.update(selected)
+        on_progress(count)
+        if len(found) > MAX_FOUND:
+            raise UnusableTablesError
+        return ()
+
+    try:
+        with ExitStack() as opened:
+            run_tasks(_open_tables(directory, own.st_dev, opened), read)
+    except OSError:
+        return None
+    if found.get(own.st_ino) != own.st_ctime_ns:
+        return None
+    return {inode for inode, ctime in found.items() if any(first <= ctime <= last for first, last in periods)}
+
+
+def _open_tables(directory: int, device: int, opened: ExitStack) -> Iterator[Part]:
+    number = f"{os.major(device)}:{os.minor(device)}"
+    mount = next((mount for mount in mount_table() if mount.device == number), None)
+    if mount is None or mount.type not in ("ext4", "xfs") or native.DISABLED_REASON:
+        raise UnusableTablesError
+    if mount.type == "ext4":
+        return Ext4Tables(_open_device(mount, device, 0, opened)).parts()
+    with suppress(OSError):
+        disk = XfsDevice(_open_device(mount, device, os.O_DIRECT, opened))
+        return xfs.device_parts(directory, disk, disk.find_unwritten_inodes(directory))
+    return xfs.bulkstat_parts(directory)
+
+
+def _open_device(mount: Mount, device: int, flags: int, opened: ExitStack) -> int:
+    """Open the block device of a mount for reading. Raises ``OSError``."""
+    # With lazytime, new times stay in memory.
+    for path in () if "lazytime" in mount.options else (mount.source, f"/dev/block/{mount.device}"):
+        with suppress(OSError):
+            status = os.stat(path)
+            if S_ISBLK(status.st_mode) and status.st_rdev == device:
+                disk = os.open(path, os.O_RDONLY | os.O_CLOEXEC | flags)
+                opened.callback(os.close, disk)
+                return disk
+    raise UnusableTablesError
