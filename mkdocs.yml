@@ -308,6 +308,7 @@ nav:
           - development/decisions/0085-generated-units.md
           - development/decisions/0086-provisional-records.md
           - development/decisions/0087-resync-in-proportion-to-the-change.md
+          - development/decisions/0088-inspection-and-layout-changes.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import os
 import sys
 import time
@@ -14,19 +13,20 @@ from pathlib import Path
 
 from hasys.directories.control_protocol import Directory, Settings
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.tree import Tree
+from hasys.directories.fs.tree import RESERVED_NAMES, Tree
 from hasys.directories.fs.virtual_root import VirtualRoot, root_id
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.kernel_support import check_kernel
 from hasys.directories.paths import METADATA_DIR
+from hasys.directories.protocol import unlogged_changes
+from hasys.directories.protocol.changes import STAGING
 from hasys.directories.protocol.environment_interfaces import LocalReplica
-from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
+from hasys.directories.storage import layout, sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.incarnation import IncarnationTracker, birth_time, is_unique
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
-from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.coded_messages import msg
@@ -39,6 +39,8 @@ MAX_SPOOL_BYTES = 10 << 30
 """The maximum size of an outgoing spool. Changes that do not fit are sent directly."""
 _METADATA_FILES = ("notes", "lists", "shape")
 """The files that one directory stores on behalf of the whole group."""
+_LOG_RESERVE_BYTES = 32 << 10
+"""Records of this size fit into the space that the log has preallocated."""
 _INCOMING_SPOOL = "round"
 
 
@@ -176,12 +178,15 @@ class OpenReplica:
             self._background_writer = MetadataWriter(loop, on_failed)
             """Does the work that must not delay the write-intent log, for which the application waits."""
             self._open_metadata(directories, self._metadata_writer, undo)
-            layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
+            self._layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
+            self._new_layout: layout.Layout | None = None
+            """A layout that is stored once the log covers its differences from the stored one."""
+            stored_layout = layout.read_layout(self._layout_file)
             self.write_tracker = sole_writer_tracking.WriteTracker(
                 run_dir, settings.group, directories, self._roots, undo
             )
             self.write_tracker.select_directories_to_scan(
-                self._previous_directories(layout_file), last_record, self._is_unchanged_since_checkpoint()
+                self._previous_directories(stored_layout), last_record, self._is_unchanged_since_checkpoint()
             )
             self.disks: dict[str, DiskStore] = {}
             for entry in directories:
@@ -193,7 +198,7 @@ class OpenReplica:
             self.replica = LocalReplica(
                 settings.node, self.incarnation.name(self._mount_ids), self.virtual_root, self.log, self.metadata_file
             )
-            self._force_resync_if_layout_changed(layout_file, left=marker is not None and marker.left)
+            self._handle_layout_change(stored_layout, left=marker is not None and marker.left)
             undo.pop_all()
 
     def _open_metadata(
@@ -229,34 +234,57 @@ class OpenReplica:
         self.log = IntentLogFile(self._metadata_fd, metadata_writer)
         undo.callback(self.log.close)
 
-    def _force_resync_if_layout_changed(self, file: Path, *, left: bool) -> None:
-        """Force a full resync that preserves all replaced files if the layout has changed or the node had left the
-        group.
+    def _handle_layout_change(self, old: layout.Layout | None, *, left: bool) -> None:
+        """Extend the log to the directories and paths that are replicated from now on.
 
-        The log says nothing about an added directory, a directory that used to be excluded, or files that were moved to
-        another disk.
+        If the node had left the group, or the files were moved to another disk, the log says nothing about any file. A
+        full resync then preserves all replaced files.
         """
-        directories = self.settings.directories
-        layout = repr(
-            sorted(
-                (directory.name, sorted(directory.exclude), self._birth_times[directory.name])
-                for directory in directories
-            )
-        ).encode()
-        if left or not file.exists() or file.read_bytes() != layout:
+        new = {
+            directory.name: layout.DirectoryLayout(sorted(directory.exclude), self._birth_times[directory.name])
+            for directory in self.settings.directories
+        }
+        if new == old and not left:
+            return
+        added = sorted(new.keys() - (old or {}).keys())
+        if (
+            left
+            or old is None
+            or not layout.is_same_replica(old, new)
+            or not self._can_extend_log()
+            or any(self.disks[name].list_names(STAGING) for name in added)
+        ):
             if self.metadata_file.initialized:
                 metadata = self.metadata_file.metadata
-                self.metadata_file.write(replace(metadata, line="", released=metadata.released or left), lambda: None)
-            self.log.clear(partial(replace_file, file, layout))
+                self.metadata_file.write(
+                    replace(metadata, line="", former_line="", released=metadata.released or left), lambda: None
+                )
+            self.log.clear(partial(layout.write_layout, self._layout_file, new))
+            return
+        self._new_layout = new
+        empty = tuple(name for name in added if _is_empty(self._roots[name]))
+        self.metadata_file.write(replace(self.metadata_file.metadata, added_empty=empty), lambda: None)
+        self.log.add(layout.directory_change_records(old, new), lambda: None)
+        for name in old.keys() & new.keys():
+            if set(old[name].exclude) - set(new[name].exclude):
+                self.write_tracker.include_formerly_excluded(name, old[name].exclude)
 
-    def _previous_directories(self, layout_file: Path) -> Mapping[str, Collection[str]]:
+    def _can_extend_log(self, size: int = 0) -> bool:
+        """Return whether records of this size would reach the next resync. A pending batch restarts the log."""
+        disk = os.fstatvfs(self._metadata_fd)
+        return (
+            bool(self.log.durable_checkpoints())
+            and not os.access(_INCOMING_SPOOL, os.F_OK, dir_fd=self._metadata_fd)
+            and size <= _LOG_RESERVE_BYTES + disk.f_bavail * disk.f_frsize // 2
+        )
+
+    def _previous_directories(self, stored: layout.Layout | None) -> Mapping[str, Collection[str]]:
         """Return the directories that the previous worker held, by name, each with its excluded paths."""
         if not self.metadata_file.metadata.copies.generation:
             return {}
-        try:
-            return {name: exclude for name, exclude, _ in ast.literal_eval(layout_file.read_text("utf-8"))}
-        except (FileNotFoundError, SyntaxError, TypeError, ValueError):
+        if stored is None:
             return {directory.name: () for directory in self.settings.directories}
+        return {name: directory.exclude for name, directory in stored.items()}
 
     def _is_unchanged_since_checkpoint(self) -> bool:
         """Return whether hasys has changed nothing since the last checkpoint."""
@@ -267,22 +295,46 @@ class OpenReplica:
             and not any(True for _ in self.log.records_since(checkpoints[-1].name))
         )
 
-    def force_full_resync(self, finding: Finding, on_done: Callable[[], None]) -> None:
-        """Make the next resync compare every file and quarantine what differs. Raises ``OSError``.
+    def record_inspection(self, result: sole_writer_tracking.InspectionResult, on_done: Callable[[], None]) -> None:
+        """Make the next resync compare what the inspection has found, and quarantine what differs. Raises ``OSError``.
 
         Call this before anything uses :attr:`replica`. ``on_done`` is called when the decision is durable.
         """
-        self.incarnation.end()
-        self.replica = replace(self.replica, incarnation=self.incarnation.name(self._mount_ids))
-        with suppress(FileNotFoundError):
-            os.unlink(
-                _INCOMING_SPOOL, dir_fd=self._metadata_fd
-            )  # Applying a pending batch would declare the replica consistent.
+
+        def store_layout() -> None:
+            if self._new_layout is not None:
+                layout.write_layout(self._layout_file, self._new_layout)
+                self._new_layout = None
+            on_done()
+
+        if not result.records:  # An empty append waits for the records of the added directories.
+            return on_done() if self._new_layout is None else self.log.add((), store_layout)
         metadata = self.metadata_file.metadata
-        self.metadata_file.write(
-            replace(metadata, line="", modified=metadata.modified or finding.certain), lambda: None
-        )
-        self.log.clear(on_done)
+        if result.finding is not None:
+            self.incarnation.end()
+            self.replica = replace(self.replica, incarnation=self.incarnation.name(self._mount_ids))
+            modified = metadata.modified or result.finding.certain
+            metadata = replace(metadata, line="", former_line=metadata.line or metadata.former_line, modified=modified)
+        if self._can_extend_log(sum(64 + 16 * len(record.ancestors) + len(record.name) for record in result.records)):
+            self.log.add((unlogged_changes.NOTICE, *result.records), lambda: None)
+            return self.metadata_file.write(metadata, store_layout)
+
+        def discard_batch() -> None:
+            with suppress(FileNotFoundError):  # Applying it would declare the replica consistent.
+                os.unlink(_INCOMING_SPOOL, dir_fd=self._metadata_fd)
+                os.fsync(self._metadata_fd)
+            store_layout()
+
+        self.metadata_file.write(replace(metadata, line="", former_line=""), lambda: None)
+        return self.log.clear(discard_batch)
+
+    def prepare_promotion(self) -> None:
+        """Give up the log if other programs have changed this replica, so that all others preserve what they lose."""
+        metadata = self.metadata_file.metadata
+        if metadata.added_empty:
+            self.metadata_file.write(replace(metadata, added_empty=()), lambda: None)
+        if not metadata.line and self.log.durable_checkpoints():
+            self.log.clear(lambda: None)
 
     @property
     def root_descriptors(self) -> Mapping[str, int]:
@@ -350,6 +402,7 @@ class OpenReplica:
     def mark_possibly_modified(self) -> None:
         """Force a new incarnation and a full comparison, because other programs may have written to the replica."""
         self.write_tracker.record_read_only_mount_lost()
+        self._new_layout = None
         with suppress(FileNotFoundError):
             os.unlink("shape", dir_fd=self._metadata_fd)
         os.fsync(self._metadata_fd)
@@ -370,6 +423,11 @@ class OpenReplica:
             ) from None
         metadata_dir = Path(f"/proc/self/fd/{target_fd}", METADATA_DIR)
         ensure_private_directory(metadata_dir)
+        # Without the layout, the log is cleared. The metadata comes last, because it completes the migration.
+        (metadata_dir / "shape").unlink(missing_ok=True)
+        with suppress(OSError):
+            for name in () if Path(path, METADATA_DIR, _INCOMING_SPOOL).exists() else ("lists", "shape"):
+                replace_file(metadata_dir / name, Path(path, METADATA_DIR, name).read_bytes())
         replace_file(metadata_dir / "notes", metadata)
         standby_read_only_mount.unmount(path, fail_if_busy=True)
         self._old_metadata_path = path
@@ -383,6 +441,11 @@ class OpenReplica:
             for name in _METADATA_FILES if self._old_metadata_path else ():
                 with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
                     Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
+
+
+def _is_empty(root: int) -> bool:
+    with os.scandir(b"/proc/self/fd/%d" % root) as entries:
+        return all(entry.name in RESERVED_NAMES for entry in entries)
 
 
 def _last_metadata_write_ns(metadata: str) -> int:

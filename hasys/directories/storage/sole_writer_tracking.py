@@ -16,9 +16,11 @@ from pathlib import Path
 
 from hasys.directories.control_protocol import Directory
 from hasys.directories.paths import METADATA_DIR
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.storage import bypassing_writer_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
-from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Finding, compute_ctime_cutoff, inspect
+from hasys.directories.storage.inspection import Inspection
+from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Cutoff, Finding, compute_ctime_cutoff
 from hasys.model.errors import Refused
 from hasys.util.files import ensure_private_directory
 
@@ -36,6 +38,16 @@ class _TrackedDirectory:
     metadata: int
     """A descriptor of its ``.hasys`` directory."""
     ordered: bool
+
+
+@dataclass(frozen=True, slots=True)
+class InspectionResult:
+    """What the inspection of a replica has found."""
+
+    finding: Finding | None = None
+    """The most relevant change by another program."""
+    records: Sequence[IntentRecord] = ()
+    """The records that cover all such changes, and everything that is no longer excluded."""
 
 
 class WriteTracker:
@@ -64,6 +76,8 @@ class WriteTracker:
             )
         self._heartbeat = Heartbeat(tracked.metadata for tracked in self._directories)
         self._to_inspect: dict[str, Collection[str]] = {}
+        self._formerly_excluded: dict[str, Collection[str]] = {}
+        self._inspections: list[Inspection] = []
         self._idle = False
         self._last_record = 0
 
@@ -91,37 +105,49 @@ class WriteTracker:
         if self._flag_file.exists():
             self._to_inspect = dict(replicated)
 
-    def find_external_change(self) -> Finding | None:
-        """Find a change that another program has made to the replica.
+    def include_formerly_excluded(self, name: str, exclude: Collection[str]) -> None:
+        """Make the inspection list the objects of a directory that these former exclusions have covered."""
+        self._formerly_excluded[name] = exclude
+
+    @property
+    def examined(self) -> int:
+        """The number of inodes and names that the inspection has examined so far."""
+        return sum(inspection.examined for inspection in self._inspections)
+
+    def inspect(self) -> InspectionResult:
+        """Find the changes to the replica that its write-intent log has not seen.
 
         Call this in a thread, once the replica's read-only mount is in place.
 
         Raises :class:`Refused` while a program can still write past the view, and ``OSError``.
         """
-        findings, boot = list[Finding | None](), ctime_watermark.current_boot()
         directories = [tracked for tracked in self._directories if tracked.directory.name in self._to_inspect]
         # The agent has checked this too, but a service that starts at boot may have come in between.
         if writers := bypassing_writer_detection.describe_bypassing_writers(
             {tracked.directory.path: tracked.directory.exclude for tracked in directories}
         ):
             raise Refused(writers)
-        for tracked in directories:
-            directory, mark = (
-                tracked.directory,
-                ctime_watermark.read(tracked.metadata) or Watermark(self._last_record, self._last_record),
-            )
-            if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + IDLE_LAG_NS:
-                mark = replace(mark, highest=self._last_record, last=self._last_record)  # The checkpoint came last.
-            limit = compute_ctime_cutoff(mark, boot, idle=self._idle, ordered=tracked.ordered)
-            findings.append(
-                inspect(directory.path, tracked.root, {*directory.exclude, *self._to_inspect[directory.name]}, limit)
-            )
-        return max(filter(None, findings), key=lambda finding: finding.relevance_sort_key, default=None)
+        self._inspections = []
+        for tracked in self._directories:
+            directory, name = tracked.directory, tracked.directory.name
+            cutoff = self._compute_cutoff(tracked) if name in self._to_inspect else None
+            if name not in self._formerly_excluded:
+                directory = replace(directory, exclude=(*directory.exclude, *self._to_inspect.get(name, ())))
+            self._inspections.append(Inspection(directory, tracked.root, self._formerly_excluded.get(name, ()), cutoff))
+        records = [record for inspection in self._inspections for record in inspection.run()]
+        findings = [inspection.finding for inspection in self._inspections if inspection.finding]
+        return InspectionResult(max(findings, key=lambda finding: finding.relevance_sort_key, default=None), records)
+
+    def _compute_cutoff(self, tracked: _TrackedDirectory) -> Cutoff:
+        mark = ctime_watermark.read(tracked.metadata) or Watermark(self._last_record, self._last_record)
+        if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + IDLE_LAG_NS:
+            mark = replace(mark, highest=self._last_record, last=self._last_record)  # The checkpoint came last.
+        return compute_ctime_cutoff(mark, ctime_watermark.current_boot(), idle=self._idle, ordered=tracked.ordered)
 
     def resume(self) -> None:
         """Accept the replica's current contents, and resume recording that changes are made by hasys.
 
-        Call this in a thread, once any change that :meth:`find_external_change` found is recorded durably. Raises
+        Call this in a thread, once any change that :meth:`inspect` found is recorded durably. Raises
         ``OSError``.
         """
         self._heartbeat.start()
@@ -131,8 +157,8 @@ class WriteTracker:
 
     @property
     def needs_external_change_scan(self) -> bool:
-        """Whether the replica has to be scanned for changes by other programs before it is used."""
-        return bool(self._to_inspect)
+        """Whether the replica has to be inspected before it is used."""
+        return bool(self._to_inspect or self._formerly_excluded)
 
     def record_read_only_mount_active(self) -> None:
         """Record that the next worker need not scan for outside changes unless the read-only mount disappears."""

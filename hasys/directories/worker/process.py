@@ -28,6 +28,7 @@ from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
+from hasys.directories.storage.sole_writer_tracking import InspectionResult
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
 from hasys.directories.worker.exclusion_overrides import (
@@ -316,10 +317,10 @@ class Worker:
         if opened.write_tracker.needs_external_change_scan:
             self._loop.call_later(SLOW_INSPECTION_SECONDS, self._report_change_scan_running)
             self._run_open_step_in_thread(
-                opened.write_tracker.find_external_change, partial(self._on_external_change_scan_done, opened)
+                opened.write_tracker.inspect, partial(self._on_external_change_scan_done, opened)
             )
         else:
-            self._on_external_change_scan_done(opened, None)
+            self._on_external_change_scan_done(opened, InspectionResult())
 
     def _retry_opening_replica(self, error: Refused | OSError) -> None:
         assert self._settings is not None
@@ -347,14 +348,21 @@ class Worker:
 
         self._loop.run_in_thread(attempt, lambda proceed: None if self._exiting else proceed())
 
-    def _report_change_scan_running(self) -> None:
-        if self._receiver is None and not self._error:
-            self._error = msg(
-                "directory_replica.scanning", "hasys is checking whether files changed while it was not running"
+    def _report_change_scan_running(self, shown: str = "") -> None:
+        """Keep the progress of the inspection in the status, until it ends or an error replaces the ``shown`` text."""
+        if self._opened is not None and self._receiver is None and self._error == shown:
+            self._error = concat(
+                msg("directory_replica.scanning", "hasys is checking whether files changed while it was not running"),
+                msg(
+                    "directory_replica.scan_progress",
+                    " ({count} entries so far)",
+                    count=self._opened.write_tracker.examined,
+                ),
             )
             self._report_state()
+            self._loop.call_later(SLOW_INSPECTION_SECONDS, partial(self._report_change_scan_running, self._error))
 
-    def _on_external_change_scan_done(self, opened: OpenReplica, finding: Finding | None) -> None:
+    def _on_external_change_scan_done(self, opened: OpenReplica, result: InspectionResult) -> None:
         """Durably record any change by another program that the scan of the replica found, and then continue.
 
         Only then may the watermark, the time up to which changes count as made by hasys, pass that change.
@@ -362,15 +370,12 @@ class Worker:
         resume = partial(
             self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._open_spool(opened)
         )
-        if finding is None:
-            return resume()
-        self._finding = finding
-        if (
-            not opened.metadata_file.metadata.released
-        ):  # After a group was deleted, its files are meant to be ordinary ones.
-            self._agent.send(control_protocol.Event("ReplicaModified", str(finding)))
+        self._finding = result.finding
+        # After a group was deleted, its files are meant to be ordinary ones.
+        if result.finding is not None and not opened.metadata_file.metadata.released:
+            self._agent.send(control_protocol.Event("ReplicaModified", str(result.finding)))
         try:
-            return opened.force_full_resync(finding, resume)
+            return opened.record_inspection(result, resume)
         except OSError as e:
             return self._retry_opening_replica(e)
 
@@ -540,6 +545,7 @@ class Worker:
             return
         receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
         receiver.back_up_staged_objects()
+        opened.prepare_promotion()
         assert self._settings is not None
         self._scratch_layers.withdraw(self._settings.group)
         self._primary = PrimaryRole(

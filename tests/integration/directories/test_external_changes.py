@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from hasys.directories.control_protocol import Directory
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
-from hasys.directories.storage.offline_change_scan import Cutoff, Finding, compute_ctime_cutoff, inspect
+from hasys.directories.storage.inspection import Inspection
+from hasys.directories.storage.offline_change_scan import Cutoff, Finding, compute_ctime_cutoff
+from tests.support.directories.ctimes import watermark_now
 
 STOP_NS = 1_800_000_000 * SECOND_NS
 HOUR_NS = 3600 * SECOND_NS
@@ -84,20 +87,12 @@ def test_unmount_within_one_boot_casts_no_doubt_on_its_changes() -> None:
     assert classify(cutoff, STOP_NS - SECOND_NS) == "own"
 
 
-def watermark_now(directory: Path) -> int:
-    """Return a time between the ctimes of all earlier and all later changes, however coarse the kernel's clock is."""
-    probe = directory / "probe"
-    probe.touch()
-    stamp = probe.stat().st_ctime_ns
-    while probe.stat().st_ctime_ns == stamp:
-        probe.touch()
-    return stamp
-
-
 def find_change(root: Path, since: int, exclude: Collection[str] = ()) -> Finding | None:
     fd = os.open(root, os.O_RDONLY)
     try:
-        return inspect("/srv", fd, exclude, Cutoff(since, since))
+        inspection = Inspection(Directory("data", "/srv", tuple(exclude)), fd, (), Cutoff(since, since))
+        assert bool(inspection.run()) == (inspection.finding is not None)
+        return inspection.finding
     finally:
         os.close(fd)
 
@@ -135,7 +130,7 @@ def test_each_kind_of_change_is_found(tmp_path: Path, change: Callable[[Path], o
 
 
 def test_change_deeper_than_the_maximum_path_length_is_found(tmp_path: Path) -> None:
-    (tmp_path / "root").mkdir()
+    (tmp_path / "root/.hasys").mkdir(parents=True)
     deepest = os.open(tmp_path / "root", os.O_RDONLY)
     try:
         for _ in range(300):
