@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from hasys.model.value_class import value_class
@@ -14,6 +15,7 @@ The values in neither list are inactive, failed and maintenance (its files are b
 ``unit_active_state_table`` in systemd's unit-def.c.
 """
 
+_TIME_UNITS = {"ms": 0.001, "s": 1, "min": 60, "h": 3600, "d": 86400, "w": 604800, "month": 2629800, "y": 31557600}
 _CONTROLLERS = frozenset((
     "cpu", "cpuacct", "cpuset", "io", "blkio", "memory", "devices", "pids", "bpf-firewall", "bpf-devices",
     "bpf-foreign", "bpf-socket-bind", "bpf-restrict-network-interfaces",
@@ -35,6 +37,11 @@ class UnitStatus:
     def get_list(self, name: str) -> list[str]:
         """Return a property that lists units or files."""
         return self[name].split()
+
+    def get_seconds(self, name: str) -> float:
+        """Return a duration such as ``1min 30s``, or 0 for ``infinity``."""
+        parts = re.findall(r"([\d.]+)([a-z]+)", self[name])
+        return sum(float(number) * _TIME_UNITS.get(unit, 0) for number, unit in parts)
 
     @property
     def is_restarting(self) -> bool:

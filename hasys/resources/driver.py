@@ -137,6 +137,8 @@ class ResourceCondition:
     """Whether a farm's address sends probes although it is not running. It too lasts until the next update."""
     running_jobs: tuple[str, ...] = ()
     """The scheduled jobs that have a run in progress. They too last until the next update."""
+    progress: int = 0
+    """A counter that rises while a long start or stop makes progress. It lasts until the state changes."""
     commits_waiting_since: float | None = None
     """The monotonic time since which a running resource completes no commit, because it waits for a replica.
 
@@ -228,10 +230,17 @@ class Driver(ABC):
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Update the condition, and notify the reconciler if anything changed."""
         updated = self._condition.with_(state=state, message=message, move_blocker="", probing=False, running_jobs=())
+        if state is not self._condition.state:
+            updated = updated.with_(progress=0)
         updated = updated.with_(**changes)
         if updated != self._condition:
             self._condition = updated
             self.context.on_change()
+
+    def report_progress(self, message: str) -> None:
+        """Show what a start or stop is doing, and make the leader and the commands that wait for it wait longer."""
+        if self._condition.state in (State.STARTING, State.STOPPING):
+            self.set_state(self._condition.state, message, progress=self._condition.progress + 1)
 
     def take_over(self, previous: Driver) -> None:
         """Continue from the state of the ``previous`` driver. See :meth:`can_take_over`."""

@@ -227,9 +227,9 @@ def inspect_units(
             parts[index] = replace(part, stop_seconds=POSTGRESQL_STOP_SECONDS)
             warnings.append(
                 msg(
-                    "protect.stop_limited",
-                    "{unit} will be killed if it does not stop within {seconds} s, and then recovers from its log; to "
-                    "allow more time, first set TimeoutStopSec with 'systemctl edit {unit}'",
+                    "protect.stalled_stop_limited",
+                    "{unit} will be killed if its stop makes no progress for {seconds} s, and then recovers from its "
+                    "log; to allow more time, first set TimeoutStopSec with 'systemctl edit {unit}'",
                     unit=part.unit,
                     seconds=POSTGRESQL_STOP_SECONDS,
                 )

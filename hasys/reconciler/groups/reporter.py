@@ -192,6 +192,7 @@ class GroupReporter:
     ) -> None:
         """Report the status of a stored resource. The observed generation defaults to the resource's current one."""
         degraded = condition.degraded and condition.state is State.RUNNING
+        progress = condition.progress if self._context.cache.level >= cluster_level.LARGE_DATA else 0
         status = pb.ResourceStatus(
             node=self._context.node,
             epoch=epoch,
@@ -205,6 +206,7 @@ class GroupReporter:
             servers=condition.servers,
             probing=condition.probing or None,
             running_jobs=condition.running_jobs,
+            progress=progress or None,
             degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
             boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,
         )

@@ -63,6 +63,7 @@ def _create_scripted_service(
         duration_field_seconds(spec, "check_interval"),
         duration_field_seconds(spec.restart, "start_time"),
         cleanup,
+        is_database=isinstance(spec, pb.DatabaseSpec),
     )
     fingerprint = command_fingerprint(pb.ApplicationSpec(start=start, stop=stop, status=status))
     return ScriptedService(replace(paths, fingerprint=fingerprint), config)

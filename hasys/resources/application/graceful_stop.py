@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from hasys.linux.procfs import read_value
 from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.deadline import Deadline
 from hasys.util.waiting import Attempts
 
 DEFAULT_GRACE_SECONDS = 10.0
@@ -24,10 +25,12 @@ class _ProcessInfo(NamedTuple):
     accepts_signal: bool
 
 
-async def signal_and_wait_for_exit(cgroup: Cgroup, signum: int, timeout: float) -> bool:
+async def signal_and_wait_for_exit(cgroup: Cgroup, signum: int, timeout: float | Deadline) -> bool:
     """Send the signal and wait for every process that does not ignore it. Return False on a timeout."""
     signalled = set[int]()
-    async for _ in Attempts(timeout, 0.05, first_interval=0.0005):
+    deadline = timeout if isinstance(timeout, Deadline) else Deadline(timeout)
+    async for _ in (attempts := Attempts(deadline.remaining, 0.05, first_interval=0.0005)):
+        attempts.end_in(deadline.remaining)
         procs = _live_processes(cgroup, signum)
         if not any(proc.accepts_signal for proc in procs.values()):
             return True

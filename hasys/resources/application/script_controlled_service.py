@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import signal
 from collections.abc import Callable
 
@@ -25,6 +26,7 @@ from hasys.resources.application.service_interface import (
     StartFailed,
     build_command,
 )
+from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.resources.driver import PermanentError, State, TemporaryError
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2
@@ -54,6 +56,8 @@ class ScriptConfig:
     """The time in seconds after a start during which a failed status check is tolerated."""
     cleanup: Callable[[], None] = lambda: None
     """A function that removes files left by a crashed machine that would break the start. It may block."""
+    is_database: bool = False
+    """Whether the timeouts of a start and a stop begin again while the service works on its data."""
 
 
 @value_class
@@ -93,6 +97,7 @@ class ScriptedService(Service):
         self._config = config
         self._had_processes = False
         self._starting_since = 0.0
+        self._probe = DiskProbe(paths.cgroup, unless_serving=True) if config.is_database else None
 
     async def adopt(self) -> bool:
         record = self.paths.load_record()
@@ -105,19 +110,21 @@ class ScriptedService(Service):
 
     # ------------------------------------------------------------ start
     async def start(self) -> None:
-        deadline = anyio.current_time() + duration_field_seconds(self._config.start, "timeout")
         record = self.paths.load_record()
         in_progress = record.get("script") == "starting" and self.paths.is_record_current(
             record
         )  # By an earlier agent.
-        if not (in_progress and await self._wait_until_up(deadline)):
-            await self._run_start_script(deadline)
+        async with Deadline(
+            duration_field_seconds(self._config.start, "timeout"), self._probe, self.on_progress
+        ) as deadline:
+            if not (in_progress and await self._wait_until_up(deadline)):
+                await self._run_start_script(deadline)
         self.paths.save_record(script="started")
         self._had_processes = self.paths.cgroup.is_populated()
         self.started_at = anyio.current_time()
         self.status = ServiceStatus()
 
-    async def _run_start_script(self, deadline: float) -> None:
+    async def _run_start_script(self, deadline: Deadline) -> None:
         record = self.paths.load_record()
         is_received = record.get("script") == RECEIVED and self.paths.is_record_current(record)
         clean = not is_received and await self._stop_leftover_processes()
@@ -127,7 +134,7 @@ class ScriptedService(Service):
         try:
             # A start script must not be interrupted with its work half done. Its own timeout bounds it.
             with anyio.CancelScope(shield=True):
-                failure = await self._run_script(self._config.start, "start")
+                failure = await self._run_script(self._config.start, "start", deadline)
         except HasysError:  # The script never ran.
             self._record_failed_start(clean)
             raise
@@ -143,16 +150,15 @@ class ScriptedService(Service):
             self._record_failed_start(clean)
             raise StartFailed(failure.cause, failure.code)
 
-    async def _wait_until_up(self, deadline: float) -> bool:
+    async def _wait_until_up(self, deadline: Deadline) -> bool:
         """Return whether the service comes up even though the start script is no longer waiting for it.
 
         For example, pg_ctl gives up after a minute while the database continues its recovery. The service has until
         ``deadline``, as long as the status script reports that it is starting.
         """
-        timeout = deadline - anyio.current_time()
-        async for elapsed in Attempts(timeout, min(self._config.interval, MAX_POLL_SECONDS)):
+        async for _ in Attempts(math.inf, min(self._config.interval, MAX_POLL_SECONDS)):
             # A status script that started at the deadline would exceed the start timeout.
-            if self._config.status is None or not self.paths.cgroup.is_populated() or elapsed >= timeout:
+            if self._config.status is None or not self.paths.cgroup.is_populated() or deadline.remaining <= 0:
                 break
             failure = await self._run_script(self._config.status, "status")
             if failure is None or not failure.is_starting:
@@ -195,12 +201,18 @@ class ScriptedService(Service):
             self._set_status(State.RUNNING)
             return None
         now = anyio.current_time()
-        if self.status.state is State.RUNNING:
+        if self.status.state is State.RUNNING or await self._is_recovering():
             self._starting_since = now
         result = self._exit_from_failed_status_check(failure, now)
         if result is None:
             self._set_status(State.STARTING, _starting_message(failure) if failure.is_starting else failure.cause)
         return result
+
+    async def _is_recovering(self) -> bool:
+        """Return whether a database that has become unready, as after the crash of one process, works on its data."""
+        with anyio.move_on_after(process.LOOKUP_TIMEOUT_SECONDS):
+            return self._probe is not None and bool(await self._probe())
+        return False
 
     def _exit_from_failed_status_check(self, failure: _ScriptFailure, now: float) -> ServiceExit | None:
         """Return the exit that a failed status check implies, or None if the service may still be starting."""
@@ -237,13 +249,12 @@ class ScriptedService(Service):
         the rest of the script's timeout, and a signal in case the script never reached it.
         """
         timeout = duration_field_seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
-        deadline = anyio.current_time() + timeout
-        error = "" if force else await self.stop_gracefully()
-        if not force and not error:
-            await self._wait_for_shutdown(timeout / 2)
-        if not force and not await signal_and_wait_for_exit(
-            self.paths.cgroup, signal.SIGTERM, deadline - anyio.current_time()
-        ):
+        async with Deadline(timeout, None if force else self._probe, self.on_progress) as deadline:
+            error = "" if force else await self.stop_gracefully(deadline)
+            if not force and not error:
+                await self._wait_for_shutdown(timeout / 2)
+            has_exited = force or await signal_and_wait_for_exit(self.paths.cgroup, signal.SIGTERM, deadline)
+        if not has_exited:
             error = error or msg(
                 "application.killed_after_timeout",
                 "killed because it did not exit within {seconds:g} s",
@@ -252,12 +263,12 @@ class ScriptedService(Service):
         await super().stop(force=True)
         return error
 
-    async def stop_gracefully(self) -> str:
+    async def stop_gracefully(self, deadline: Deadline | None = None) -> str:
         record = self.paths.load_record()
         if self._config.stop is None or not record or record.get("script") == RECEIVED:
             return ""
         try:
-            failure = await self._run_script(self._config.stop, "stop")
+            failure = await self._run_script(self._config.stop, "stop", deadline)
         except PermanentError as e:
             failure = _ScriptFailure(
                 msg("application.script_failed", "{script} script: {cause}", script="stop", cause=e),
@@ -317,16 +328,24 @@ class ScriptedService(Service):
             return False
         return failure is not None and failure.means_stopped
 
-    async def _run_script(self, script: objects_pb2.Script, name: str) -> _ScriptFailure | None:
+    async def _run_script(
+        self, script: objects_pb2.Script, name: str, deadline: Deadline | None = None
+    ) -> _ScriptFailure | None:
         """Run a script to completion. Return None if it succeeded.
 
         The processes that the start script leaves running become the service.
         """
         script_cgroup = self.paths.cgroup if name == "start" else self.paths.helper_cgroup
         timeout = duration_field_seconds(script, "timeout")
+        if deadline is not None:  # The work before the script does not shorten its time.
+            deadline.move_to(anyio.current_time() + timeout)
         offset = output_files.file_size(self.log_file)
         result = await script_runner.run(
-            build_command(script, self.paths), script_cgroup, self.output_pipe, timeout, keep_children=name == "start"
+            build_command(script, self.paths),
+            script_cgroup,
+            self.output_pipe,
+            deadline or timeout,
+            keep_children=name == "start",
         )
         if result.code == 0:
             return None

@@ -14,6 +14,7 @@ from hasys.model.value_class import value_class
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process
+from hasys.resources.deadline import Deadline
 
 
 @value_class
@@ -38,7 +39,7 @@ class ScriptResult:
 
 
 async def run(
-    command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float, *, keep_children: bool = False
+    command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float | Deadline, *, keep_children: bool = False
 ) -> ScriptResult:
     """Run the command in ``cgroup`` with its output going to ``pipe``.
 
@@ -46,13 +47,14 @@ async def run(
     Cancellation kills the script. Raise ``PermanentError`` or ``TemporaryError`` if it cannot be started.
     """
     child = await process.start(command, cgroup, pipe)
+    deadline = timeout if isinstance(timeout, Deadline) else Deadline(timeout)
     try:
-        with anyio.move_on_after(timeout) as scope:
+        with deadline.scope() as scope:
             await child.wait()
     finally:
         if not child.exited or not keep_children:
             await _kill_script(child, cgroup)
-    return ScriptResult(None if scope.cancelled_caught else child.code, timeout)
+    return ScriptResult(None if scope.cancelled_caught else child.code, deadline.timeout)
 
 
 async def _kill_script(child: Process, cgroup: Cgroup) -> None:

@@ -123,6 +123,8 @@ class Service(ABC):
         """The status that the service itself reports, if it is queried at all."""
         self.on_change: Callable[[], None] = lambda: None
         """The callback that :meth:`wait_for_exit` calls when :attr:`status` changes."""
+        self.on_progress: Callable[[str], None] = lambda message: None
+        """The callback for each sign that a long start or stop makes progress."""
 
     async def warm_up(self) -> None:
         """Do slow work of the start in advance. Unlike the other methods, this one may run beside :meth:`start`."""
@@ -143,6 +145,10 @@ class Service(ABC):
     @abstractmethod
     async def adopt(self) -> bool:
         """Return whether the service is already running under this epoch, from before this agent started."""
+
+    async def has_unfinished_start(self) -> bool:
+        """Return whether an adopted service is still starting. :meth:`start` then waits for it."""
+        return False
 
     async def is_running_unrecorded(self) -> bool:
         """Return whether the service runs although hasys did not start it. Nothing is changed."""

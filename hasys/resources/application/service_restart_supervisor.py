@@ -103,6 +103,7 @@ class SupervisedDriver(Driver):
         self.migrator = migrator
         self._service = service
         self._service.on_change = self._update_condition_from_status
+        self._service.on_progress = self.report_progress
         self._start_time_passed = False
         """Whether the service has stayed up for its start time."""
         self._has_run = False
@@ -178,6 +179,8 @@ class SupervisedDriver(Driver):
         running = await self._service.adopt()
         if not running and (earlier_exit := self._exit_before_first_run()):
             running = await self._wait_if_deferred(earlier_exit)
+        elif running and await self._service.has_unfinished_start():
+            running = False  # If it counted as running, its monitors would restart it in the middle of a recovery.
         self._has_run = True
         while True:
             try:

@@ -7,6 +7,7 @@ of those.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -20,6 +21,7 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.application.service_restart_supervisor import RestartPolicy
+from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State, Supervision
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica import PostgresReplica
@@ -137,14 +139,15 @@ class PostgreSQLDriver(Driver):
             await self._handle.acquire_record(instance.epoch, lambda reason: self.set_state(State.STARTING, reason))
             self._paths.save_record()
             started_at = anyio.current_time()
-            result = await replica.run_primary(
-                self._handle.record_store(self.context.instance.epoch),
-                self.context.wait_for_permit,
-                self._handle.peers,
-                self._allow_alone,
-                lambda: self.context.get_supervision() is not Supervision.MAINTENANCE,
-                self.context.is_adopting,
-            )
+            async with self._watch_recovery():
+                result = await replica.run_primary(
+                    self._handle.record_store(self.context.instance.epoch),
+                    self.context.wait_for_permit,
+                    self._handle.peers,
+                    self._allow_alone,
+                    lambda: self.context.get_supervision() is not Supervision.MAINTENANCE,
+                    self.context.is_adopting,
+                )
             if explain_deferral(self, result):
                 await self._wait_for_end_of_maintenance(replica, result)
                 continue
@@ -183,9 +186,24 @@ class PostgreSQLDriver(Driver):
         self._handle.on_change = lambda: None
 
     async def stop(self, *, force: bool) -> None:
-        await self._handle.stop(force=force)
+        async with Deadline(math.inf, DiskProbe(Cgroup(self._handle.cgroup)), self._report_stop_progress):
+            await self._handle.stop(force=force)
         self._handle.on_change = lambda: None
         self._paths.delete_record()
+
+    def _report_stop_progress(self, message: str) -> None:
+        self._handle.on_change = lambda: None  # The replica's status would show the server as running or starting.
+        self.set_state(State.STOPPING, message)
+        self.report_progress(message)
+
+    def _watch_recovery(self) -> Deadline:
+        """Report the progress of a start. The server itself decides when its recovery has stalled."""
+        disk = DiskProbe(Cgroup(self._handle.cgroup))
+
+        async def probe() -> str:
+            return await disk() if self.condition.state is State.STARTING else ""
+
+        return Deadline(math.inf, probe, lambda _: self.report_progress(self.condition.message))
 
     def _report_replica_status(self, replica: PostgresReplica) -> None:
         status = replica.status

@@ -24,6 +24,7 @@ from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup, find_mount
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
+from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.client_hold import hold_clients
@@ -335,20 +336,22 @@ class PostgresServer:
         return output_files.tail(self._log_file(), self._log_offset)
 
     async def stop(self, timeout: float) -> None:
-        """Do a fast shutdown, which ends sessions and sends all WAL to the standbys. Kill after ``timeout`` seconds.
+        """Do a fast shutdown, which ends sessions and sends all WAL to the standbys.
 
+        Kill the server once it has not worked on its data for ``timeout`` seconds.
         The poolers of a primary first finish their running transactions and hold the new ones.
         """
         if self.is_running():
             assert self._process is not None
             async with hold_clients(self.session):
                 self._process.signal(signal.SIGINT)
-            with anyio.move_on_after(timeout):
-                async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(self._terminate_shutdown_blockers, tasks.cancel_scope)
-                    tasks.start_soon(self._terminate_late_connections, self._process.pid)
-                    await self._process.wait()
-                    tasks.cancel_scope.cancel()
+            async with Deadline(timeout, DiskProbe(self.paths.cgroup)) as deadline:
+                with deadline.scope():
+                    async with anyio.create_task_group() as tasks:
+                        tasks.start_soon(self._terminate_shutdown_blockers, tasks.cancel_scope)
+                        tasks.start_soon(self._terminate_late_connections, self._process.pid)
+                        await self._process.wait()
+                        tasks.cancel_scope.cancel()
         await self.kill()
 
     async def _terminate_late_connections(self, postmaster: int) -> None:

@@ -31,7 +31,7 @@ from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, sig
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
-from hasys.resources.systemd_unit import dependencies, start_blocker, unit_checks_and_drop_in
+from hasys.resources.systemd_unit import dependencies, job_progress, start_blocker, unit_checks_and_drop_in
 from hasys.resources.systemd_unit.systemctl import (
     QUERY_TIMEOUT_SECONDS,
     RELOAD_TIMEOUT_SECONDS,
@@ -50,8 +50,6 @@ LEGACY_DROP_IN = "50-hasys.conf"
 """The drop-in of versions before 0.2, which the operator's drop-ins could override."""
 CRASH_RESULTS = ("signal", "core-dump", "watchdog", "oom-kill")
 """The values of a unit's ``Result`` that ``systemctl stop`` does not cause."""
-TIMEOUT_MARGIN_SECONDS = 5.0
-"""The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
 
 
 def create_systemd_unit_driver(
@@ -103,7 +101,7 @@ class SystemdService(Service):
         self._stop_timeout = duration_field_seconds(spec, "stop_timeout")
         self._interval = duration_field_seconds(spec, "check_interval")
         self._timeouts = [
-            (name, duration_field_seconds(spec, field) + TIMEOUT_MARGIN_SECONDS)
+            (name, duration_field_seconds(spec, field))
             for name, field in (("TimeoutStartSec", "start_timeout"), ("TimeoutStopSec", "stop_timeout"))
             if spec.HasField(field)  # type: ignore[arg-type]  # Both are fields of the spec.
         ]
@@ -201,14 +199,7 @@ class SystemdService(Service):
         if status.is_exiting:
             await self._kill_leftover_processes()
         await self._systemctl.call("reset-failed", "--", self._unit, timeout=START_QUERY_TIMEOUT_SECONDS)
-        code, output = 1, ""
-        with anyio.move_on_after(self._start_timeout):
-            code, output = await self._systemctl.call("start", "--", *enabled_triggers, self._unit, timeout=math.inf)
-        if code and not output:
-            output = msg(
-                "systemd_unit.start_timeout", "did not start within {seconds:g} s", seconds=self._start_timeout
-            )
-            await self.stop_gracefully()  # The next start would join this job and might wait forever.
+        code, output = await self._run_start_job(status, enabled_triggers)
         if code:
             await self._capture_journal()
             raise StartFailed(concat(self._unit, ": ", output), code)
@@ -225,6 +216,30 @@ class SystemdService(Service):
         if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
+
+    async def _run_start_job(self, status: UnitStatus, triggers: Sequence[str]) -> tuple[int, str]:
+        """Start the unit or join its start, and return the exit status and the error of ``systemctl``."""
+        async with self._job_deadline(self._start_timeout, status) as deadline:
+            with deadline.scope():
+                code, output = await self._systemctl.call("start", "--", *triggers, self._unit, timeout=math.inf)
+                if not code and job_progress.find_database(status) == "postgresql":
+                    await job_progress.wait_for_recovery(await self._query_unit(START_QUERY_TIMEOUT_SECONDS))
+                if not code or (output and not await self._has_systemd_timed_out(deadline)):
+                    return code, output
+        await self.stop_gracefully()  # The next start would join this job and might wait forever.
+        return 1, msg("systemd_unit.start_timeout", "did not start within {seconds:g} s", seconds=self._start_timeout)
+
+    def _job_deadline(self, timeout: float, status: UnitStatus) -> job_progress.JobDeadline:
+        return job_progress.JobDeadline(timeout, status, self.paths.cgroup, self._query_unit, self.on_progress)
+
+    async def _has_systemd_timed_out(self, deadline: job_progress.JobDeadline) -> bool:
+        return deadline.has_yielded and (await self._query_unit())["Result"] == "timeout"
+
+    async def has_unfinished_start(self) -> bool:
+        with contextlib.suppress(TemporaryError), anyio.move_on_after(QUERY_TIMEOUT_SECONDS):
+            status = await self._query_unit()
+            return status["SubState"].startswith("start") or await job_progress.is_recovering(status)
+        return False
 
     async def wait_for_dependencies(self, names: Sequence[str]) -> None:
         await self._dependencies.wait_for_return(names)
@@ -282,8 +297,9 @@ class SystemdService(Service):
             directory / START_LINK,
         )
         node_unit = self._systemctl.node_unit
+        timeouts = [(name, job_progress.timeout_for_systemd(status, seconds)) for name, seconds in self._timeouts]
         text = unit_checks_and_drop_in.render_drop_in(
-            self.paths.instance.group, f"{directory.name}/{START_LINK}", node_unit, self._timeouts
+            self.paths.instance.group, f"{directory.name}/{START_LINK}", node_unit, timeouts
         )
         try:
             directory.mkdir(parents=True, exist_ok=True)
@@ -438,21 +454,30 @@ class SystemdService(Service):
         return status, any(node.has_job and node["ActiveState"] in ("active", "deactivating") for node in nodes)
 
     async def _run_stop_job(self, status: UnitStatus, is_node_stopping: bool) -> str:
-        with anyio.move_on_after(self._stop_timeout):
-            stop_args: tuple[str, ...] = ("stop", "--")
-            if is_node_stopping:
-                # With normal ordering this job would wait for the node's unit to stop, which in turn waits for this
-                # job.
-                stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
-                dependents = [
-                    name for relation in ("BoundBy", "RequiredBy", "ConsistsOf") for name in status.get_list(relation)
-                ]
-                if dependents:
-                    await self._systemctl.call(*stop_args, *dependents, timeout=math.inf)
-            code, output = await self._systemctl.call(
-                *stop_args, *status.get_list("TriggeredBy"), self._unit, timeout=math.inf
-            )
-            return f"{self._unit}: {output}" if code else ""
+        async with self._job_deadline(self._stop_timeout, status) as deadline:
+            with deadline.scope():
+                stop_args: tuple[str, ...] = ("stop", "--")
+                if is_node_stopping:
+                    # With normal ordering this job would wait for the node's unit to stop, which in turn waits for this
+                    # job.
+                    stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
+                    dependents = [
+                        name
+                        for relation in ("BoundBy", "RequiredBy", "ConsistsOf")
+                        for name in status.get_list(relation)
+                    ]
+                    if dependents:
+                        await self._systemctl.call(*stop_args, *dependents, timeout=math.inf)
+                code, output = await self._systemctl.call(
+                    *stop_args, *status.get_list("TriggeredBy"), self._unit, timeout=math.inf
+                )
+                if code or not await self._has_systemd_timed_out(deadline):
+                    return f"{self._unit}: {output}" if code else ""
+                if job_progress.find_database(status) and self.paths.cgroup.is_populated():
+                    # With SendSIGKILL=no, as in MariaDB's unit, systemd gives up and leaves the server to finish.
+                    while self.paths.cgroup.is_populated():  # noqa: ASYNC110
+                        await anyio.sleep(deadline.interval)
+                    return ""
         return msg(
             "systemd_unit.killed_after_timeout",
             "{unit} was killed because it did not stop within {seconds:g} s",

@@ -28,6 +28,7 @@ from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.resources.driver import (
     Driver,
     DriverContext,
@@ -387,9 +388,12 @@ class SharedDiskDriver(Driver):
         """Run a tool. Raise :class:`PermanentError` with its last line of output if it fails."""
         file = self._paths.output_file()
         timeout = duration_field_seconds(self._spec, timeout_field)
-        result = await script_runner.run(
-            CommandSpec(argv), self._paths.helper_cgroup, output_files.pipe_path(file), timeout
-        )
+        cgroup, activity = self._paths.helper_cgroup, self.condition.message
+        probe = DiskProbe(cgroup) if timeout_field == "check_timeout" else None
+        async with Deadline(
+            timeout, probe, lambda text: self.report_progress(concat(activity, ": ", text))
+        ) as deadline:
+            result = await script_runner.run(CommandSpec(argv), cgroup, output_files.pipe_path(file), deadline)
         self._paths.outputs.drain_pipe_to_file(file)
         if result.code not in ok_codes:
             output_tail, detail = output_files.tail(file), output_files.last_line(file)

@@ -565,3 +565,29 @@ async def test_stopped_target_does_not_excuse_a_crash(tmp_path: Path, result: st
         harness.systemd.set_unit_state("inactive", "dead")
         await anyio.sleep(30)
         assert (harness.starts, harness.driver.condition.restarts) == (2, restarts)
+
+
+@pytest.mark.parametrize(
+    ("access", "limit", "expires", "gives_up"),
+    [
+        pytest.param("main", "1min 35s", 5000, 5000, id="extended"),
+        pytest.param("main", "1min 35s", 95, 95, id="not extended"),
+        pytest.param("main", "infinity", 5000, 90, id="no timer"),
+        pytest.param("none", "1min 35s", 95, 90, id="cannot notify"),
+    ],
+)
+async def test_start_lasts_as_long_as_systemd_extends_it(
+    tmp_path: Path, access: str, limit: str, expires: int, gives_up: int
+) -> None:
+    def prepare(systemd: FakeSystemd) -> None:
+        systemd.hanging_starts = 1
+        systemd.properties.update(NotifyAccess=access, TimeoutStartUSec=limit)
+
+    async with running(tmp_path, prepare) as harness:
+        await anyio.sleep(gives_up - 11)
+        assert harness.starts == 1
+        assert bool(harness.driver.condition.progress) == (gives_up > 100)
+        if gives_up == expires:
+            harness.systemd.properties["Result"] = "timeout"
+        await anyio.sleep(4)
+        assert harness.starts == 2

@@ -1,5 +1,5 @@
 name: mariadb
-version: "4"
+version: "5"
 title: {en: MariaDB or MySQL, ko: MariaDB 또는 MySQL}
 proven: true
 include: [storage, config, cloud, address-check]

@@ -20,7 +20,8 @@ metadata: {name: <group>-server, group: <group>}
 spec:
   unit: <unit>
   after: [<group>-data, <group>-config, <group>-config-file, <group>-ip]
-  startTimeout: 10m                   # Includes crash recovery.
+  startTimeout: 10m                   # A recovery or a stop may take longer while it makes progress.
+  stopTimeout: 90s
 ---
 # Checks that the database responds to queries. If it does not, hasys restarts it and then fails the group over.
 apiVersion: hasys/v1

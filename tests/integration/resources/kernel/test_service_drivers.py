@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shlex
 import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -425,3 +426,48 @@ async def test_missing_systemd_is_reported(harness: DriverHarness) -> None:
     async with running(driver):
         assert starts_with_message(driver.condition.message, "systemd_unit.no_systemd")
     await driver.stop(force=False)
+
+
+WORKING_DATABASE = """
+import os, signal, socket, sys, time
+
+def work():
+    with open("data", "wb", buffering=0) as file:
+        for _ in range(80):
+            os.pwrite(file.fileno(), bytes(1 << 17), 0)
+            time.sleep(0.05)
+
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+if not sys.argv[1:]:
+    work()
+open("ready", "w").close()
+if sys.argv[1:]:
+    server, client = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+    server.bind("sock"), server.listen(), client.connect("sock")
+    session = server.accept()
+signal.sigwait([signal.SIGTERM])
+work()
+open("flushed", "w").close()
+"""
+
+
+@pytest.mark.parametrize("client", ["", "client"])
+async def test_database_outlasts_its_timeouts_while_it_works_without_clients(
+    harness: DriverHarness, client: str
+) -> None:
+    server = shlex.join([sys.executable, "-Sc", WORKING_DATABASE])
+    spec = pb.DatabaseSpec(
+        start=["sh", "-c", f"{server} {client} & echo $! >pid; until [ -e ready ]; do sleep 0.1; done"],
+        stop=["sh", "-c", "kill $(cat pid); until [ -e flushed ]; do sleep 0.1; done"],
+        status=["test", "!", "-e", "flushed"],
+        working_directory=str(harness.directory),
+        start_timeout={"seconds": 2},
+        stop_timeout={"seconds": 2},
+        restart=FAST_RESTART,
+    )
+    context, paths = harness.driver_context(1)
+    driver = application.create_database_driver(context, spec, paths)
+    async with running(driver):
+        assert (driver.condition.state, driver.condition.restarts) == (State.RUNNING, 0)
+    await driver.stop(force=False)
+    assert (harness.directory / "flushed").exists() == (not client)

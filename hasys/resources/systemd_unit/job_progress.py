@@ -1,0 +1,112 @@
+"""Decide whether the start or stop of a unit makes progress.
+
+A service asks systemd for more time with ``EXTEND_TIMEOUT_USEC``. No property shows that request, so it is recognized
+by its effect: the unit stays in one phase for longer than systemd's own timeout. See decision 0091.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import anyio
+from anyio import to_thread
+
+from hasys.linux.procfs import read_value
+from hasys.model.coded_messages import join_texts, msg, program_output
+from hasys.model.unit_status import TRANSITION_STATES, UnitStatus
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.deadline import Deadline, DiskProbe
+from hasys.resources.driver import TemporaryError
+from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
+
+TIMEOUT_MARGIN_SECONDS = 5.0
+"""The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
+BACKSTOP_SECONDS = 24 * 3600.0
+"""systemd's timeout for a database whose progress only hasys can see."""
+TIMER_SLACK_SECONDS = 1.0
+"""The time by which a timer of systemd may be late."""
+RECOVERY_POLL_SECONDS = 0.2
+_MAX_STATUS_LENGTH = 200
+_DATABASE = re.compile(r"(postgresql|mysql|mariadb)d?(-[\d.]+)?(@.*)?\.service")
+
+
+def find_database(status: UnitStatus) -> str:
+    """Return the database that a unit runs, or "" if it is none whose work counts as progress."""
+    match = _DATABASE.fullmatch(status["Id"])
+    return match[1] if match else ""
+
+
+def timeout_for_systemd(status: UnitStatus, seconds: float) -> float:
+    """Return systemd's timeout for one of the manifest. Of the known databases, only MariaDB can extend it."""
+    return (seconds if find_database(status) in ("", "mariadb") else BACKSTOP_SECONDS) + TIMEOUT_MARGIN_SECONDS
+
+
+async def is_recovering(status: UnitStatus) -> bool:
+    """Return whether PostgreSQL still recovers. Debian's unit counts as started after a minute in any case."""
+    if find_database(status) != "postgresql" or not status["MainPID"]:
+        return False
+    text = await to_thread.run_sync(read_value, f"/proc/{status['MainPID']}/cwd/postmaster.pid", abandon_on_cancel=True)
+    return text.split("\n")[7:8] == ["starting"]
+
+
+async def wait_for_recovery(status: UnitStatus) -> None:
+    while await is_recovering(status):  # noqa: ASYNC110  # PostgreSQL sends no event.
+        await anyio.sleep(RECOVERY_POLL_SECONDS)
+
+
+class JobDeadline(Deadline):
+    """The deadline of one start or stop of the unit that ``status`` describes."""
+
+    def __init__(
+        self,
+        timeout: float,
+        status: UnitStatus,
+        cgroup: Cgroup,
+        query_unit: Callable[[], Awaitable[UnitStatus]],
+        on_progress: Callable[[str], None],
+    ) -> None:
+        super().__init__(timeout, self._check, on_progress)
+        self.has_yielded = False
+        """Whether systemd's timer was given the chance to expire first."""
+        self._query_unit = query_unit
+        # Debian's unit ends all sessions at once, so only replicas remain connected.
+        may_serve = not status["Id"].startswith("postgresql@")
+        self._disk = DiskProbe(cgroup, unless_serving=may_serve) if find_database(status) else None
+        self._can_notify = status["NotifyAccess"] not in ("", "none")
+        self._phase, self._phase_since = ("", ""), 0.0
+        self._earliest = self.time
+        """The deadline without the time that systemd has granted."""
+
+    async def _check(self) -> str:
+        progress = await self._disk() if self._disk else ""
+        if progress:
+            self._earliest = anyio.current_time() + self.timeout
+        if self._can_notify:
+            with suppress(TemporaryError):
+                status = await self._query_unit()
+                if self._follow_timer(status):
+                    progress = progress or msg("systemd_unit.extended", "the service has asked systemd for more time")
+                if progress and status["StatusText"]:
+                    return join_texts(": ", (progress, program_output(status["StatusText"][:_MAX_STATUS_LENGTH])))
+        return progress
+
+    def _follow_timer(self, status: UnitStatus) -> bool:
+        """Keep the deadline behind systemd's timer, and return whether the service has extended that timer."""
+        now = anyio.current_time()
+        if status["ActiveState"] not in TRANSITION_STATES:  # The job waits for another unit.
+            return False
+        if status["Result"] == "timeout":
+            self.move_to(self._earliest)
+            return False
+        if (phase := (status["SubState"], status["ControlPID"])) != self._phase:  # Each command gets a new timer.
+            self._phase, self._phase_since = phase, now
+        name = "TimeoutStartUSec" if status["ActiveState"] == "activating" else "TimeoutStopUSec"
+        limit = status.get_seconds(name) or math.inf
+        expiry = self._phase_since + limit + TIMER_SLACK_SECONDS
+        if limit <= self.timeout + TIMEOUT_MARGIN_SECONDS + TIMER_SLACK_SECONDS:
+            self.has_yielded = True
+            self.move_to(max(self.time, max(expiry, now) + self.interval + QUERY_TIMEOUT_SECONDS))
+        return now > expiry
