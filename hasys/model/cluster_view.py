@@ -189,6 +189,8 @@ class Resource:
     move_blocker: str = ""
     """Why this running disk could not be unmounted for a move, or "" if it could."""
     running_jobs: tuple[str, ...] = ()
+    progress: int = 0
+    """A counter that rises while a long start or stop makes progress."""
 
     @property
     def key(self) -> str:
@@ -280,6 +282,8 @@ class GroupObservation:
     """The time at which this leader first saw the current epoch."""
     phase_since: float | None = None
     """The time at which this leader first saw the current phase."""
+    progress_at: float | None = None
+    """The time at which this leader last saw a long start or stop make progress."""
     attempt_version: int = 0
     """The log index at which the current attempt was first seen, or 0 if unknown.
 
@@ -390,6 +394,8 @@ class Group:
                 seen = replace(
                     seen, turned_away={node: t for node, t in emptied.items() if not record.shares.get(node)}
                 )
+        if self._has_progressed_since(previous):
+            seen = replace(seen, progress_at=now)
         if self.owner and self.has_failed_instance_monitor is not previous.has_failed_instance_monitor:
             fault_times = (
                 (*seen.fault_times[1 - MAX_FAULT_TIMES :], now)
@@ -400,6 +406,15 @@ class Group:
                 seen, fault_times=fault_times, healthy_since=None if self.has_failed_instance_monitor else now
             )
         return replace(self, seen=seen)
+
+    def _has_progressed_since(self, previous: Group) -> bool:
+        """Return whether a stop, or a start that is still wanted, has reported progress."""
+        return any(
+            resource.progress
+            and (resource.state is ResourceState.STOPPING or self.is_resource_report_current(resource))
+            and not any((old.key, old.progress) == (resource.key, resource.progress) for old in previous.resources)
+            for resource in self.resources
+        )
 
     @property
     def nodes_by_priority(self) -> list[str]:

@@ -46,6 +46,11 @@ class DecisionBuilder:
         """Return the start of a wait. If this leader did not observe it (None), the wait counts from its election."""
         return self.view.leader_since if since is None else since
 
+    def stall_start_time(self, since: float | None, *groups: Group) -> float:
+        """Return the start of a wait that begins again whenever a start or stop of these groups makes progress."""
+        times = (group.seen.progress_at for group in groups if group.seen.progress_at is not None)
+        return max((self.wait_start_time(since), *times))
+
     def check_deadline_or_schedule(self, deadline: float) -> bool:
         """Return whether the deadline has passed. If it has not, schedule another decision for that time."""
         if deadline > self.now and (self._next_check is None or deadline < self._next_check):

@@ -101,7 +101,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         builder.finish_operation(op, False, text)
         return
     deadline = (
-        builder.wait_start_time(op.since)
+        builder.stall_start_time(op.since, *remaining)
         + max(group.stop_timeout + (group.drain if group.owner else 0.0) for group in remaining)
         + START_TIMEOUT_SECONDS
     )

@@ -582,7 +582,7 @@ def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
     elif group.phase in (Phase.FAILED, Phase.BLOCKED):
         builder.finish_operation(op, False, group.record.reason, op.record.epoch)
     else:
-        deadline = builder.wait_start_time(op.since) + group.stop_timeout + START_TIMEOUT_SECONDS
+        deadline = builder.stall_start_time(op.since, group) + group.stop_timeout + START_TIMEOUT_SECONDS
         if builder.check_deadline_or_schedule(deadline):
             message = msg(
                 "placement.operation_timed_out",

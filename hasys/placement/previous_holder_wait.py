@@ -219,7 +219,7 @@ def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
         # A failover can interrupt another one, and the phase is then older than the revocation.
         moved_at = builder.now if builder.has_new_epoch(group.name) else builder.wait_start_time(group.seen.epoch_since)
         return max(builder.wait_start_time(group.seen.phase_since), moved_at) + RELEASE_GRACE_SECONDS
-    return builder.wait_start_time(group.seen.epoch_since) + group.stop_timeout + RELEASE_GRACE_SECONDS
+    return builder.stall_start_time(group.seen.epoch_since, group) + group.stop_timeout + RELEASE_GRACE_SECONDS
 
 
 def _keep_blocked_during_discovery(builder: DecisionBuilder, name: str) -> PhaseOverride:

@@ -99,7 +99,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         msg("placement.restart_progress", "{count} of {total} nodes restarted", count=len(done), total=len(instances)),
     )
     timeout_per_node = farm.drain + farm.stop_timeout + START_TIMEOUT_SECONDS
-    if builder.check_deadline_or_schedule(builder.wait_start_time(op.since) + timeout_per_node * len(instances)):
+    since = builder.stall_start_time(op.since, *instances.values())
+    if builder.check_deadline_or_schedule(since + timeout_per_node * len(instances)):
         builder.finish_operation(
             op,
             False,

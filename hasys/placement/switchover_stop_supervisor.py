@@ -26,12 +26,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
             builder.set_group_assignment(name, assignment.without_released_holders(group.seen.may_hold))
         return
     previous = builder.nodes.get(assignment.previous_node)
-    is_cut_off = (
-        network_fault_failover.fault_blocking_all_clients(group, assignment.previous_node, builder.view) is not None
-    )
-    deadline = builder.wait_start_time(group.seen.epoch_since) + (
-        min(group.stop_timeout, CUT_OFF_STOP_SECONDS) if is_cut_off else group.stop_timeout
-    )
+    deadline = _stop_deadline(builder, group)
     if previous is None or builder.get_node_condition(assignment.previous_node).is_lost:
         cause = msg("placement.lost_while_stopping", "{node} was lost during the stop", node=assignment.previous_node)
     elif builder.now >= deadline:
@@ -58,6 +53,22 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         return
     builder.set_group_assignment(name, assignment.revoke_previous_holder())
     builder.add_group_event(name, "StopOverdue", node=assignment.previous_node, cause=cause)
+
+
+def _stop_deadline(builder: DecisionBuilder, group: Group) -> float:
+    """Return the time at which the old node is fenced. Progress postpones it only if no fault has caused the move."""
+    assignment, began = group.assignment, builder.wait_start_time(group.seen.epoch_since)
+    name = assignment.previous_node
+    if network_fault_failover.fault_blocking_all_clients(group, name, builder.view) is not None:
+        return began + min(group.stop_timeout, CUT_OFF_STOP_SECONDS)
+    node, failure = builder.nodes.get(name), group.record.failures.get(name)
+    has_fault = (
+        (node is not None and node.seen.disk_failed)
+        or (failure is not None and failure.epoch == assignment.previous_epoch)
+        or (not assignment.operation and group.monitor_failures_on(name))
+        or (not assignment.operation and network_fault_failover.fault_level(group, name, builder.view))
+    )
+    return (began if has_fault and assignment.node else builder.stall_start_time(began, group)) + group.stop_timeout
 
 
 def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:

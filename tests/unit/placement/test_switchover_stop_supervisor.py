@@ -157,3 +157,29 @@ def test_switchover_to_node_failing_preflight_is_refused_before_anything_stops()
     assert decision.operations[switchover.name].message == english(
         "placement.preflight_failed", group="db", node="n2", reason="app: it is not installed"
     )
+
+
+def with_progress(at: float, state: ResourceState = ResourceState.STOPPING) -> Group:
+    """Return a group whose stop timeout has passed, and whose counter of progress last rose at this time."""
+    before, after = (moving_group(replace(app_resource(state), progress=count)) for count in (1, 2))
+    return after.with_change_times(after.with_change_times(before, at, 0), NOW, 0)
+
+
+def is_fenced(decision: DecisionSummary) -> bool:
+    return "db" in decision.groups and new_assignment(decision).revoked
+
+
+def test_stop_timeout_counts_from_the_last_progress() -> None:
+    assert not is_fenced(decide_for(with_progress(NOW - 59), SWITCHOVER))
+    assert is_fenced(decide_for(with_progress(NOW - 60), SWITCHOVER))
+
+
+def test_progress_of_an_unwanted_start_does_not_delay_the_fence() -> None:
+    assert is_fenced(decide_for(with_progress(NOW, ResourceState.STARTING), SWITCHOVER))
+
+
+def test_progress_does_not_delay_the_fence_after_a_fault() -> None:
+    group = with_progress(NOW)
+    assert is_fenced(decide_for(group, SWITCHOVER, disk_failed=True))
+    failures = {"n1": GroupFailureRecord(epoch=1, message="crashed")}
+    assert is_fenced(decide_for(replace(group, record=replace(group.record, failures=failures))))
