@@ -79,6 +79,7 @@ class PrimaryRole:
             await self._wait_for_permit()
             await takeover.install_staged_slots(context)
             await self._start_as_standby(hosts)
+            await context.rely_on_slots(enabled=False)
             if is_unproven := context.node in record.standbys:
                 await catch_up_and_claim(context, self._store, peers(), _FAST_REPLAY_SETTINGS)
             await self._replay_all_wal(hosts)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -60,6 +61,12 @@ class ReplicaContext:
     @cached_property
     def config_sharing(self) -> ConfigSharing:
         return ConfigSharing(self)
+
+    async def rely_on_slots(self, *, enabled: bool) -> None:
+        """Choose whether only slots retain old WAL on this server. See ``wal_retention.default_settings``."""
+        with suppress(OSError):  # The periodic refresh of the settings tries again.
+            if await self.cluster.threads.run(lambda: self.settings.rely_on_slots(enabled=enabled)):
+                self.server.reload()
 
     def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
         """Update the status, and call ``on_change`` if a reported field has changed.

@@ -121,6 +121,7 @@ class ManagedConfig:
     """A blocking function that returns the required ``archive_command``, or "" if the stanza is another group's."""
     _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
     """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
+    _relies_on_slots: threading.Event = field(default_factory=threading.Event, repr=False, compare=False)
     awaited_standbys: AwaitedStandbys = field(default_factory=AwaitedStandbys, compare=False)
     unreported_resets: set[str] = field(default_factory=set, compare=False)
     """The user's ``ALTER SYSTEM`` settings that hasys has removed, and for which it has not recorded an event yet."""
@@ -373,8 +374,15 @@ class ManagedConfig:
                 changed |= self._update_persistent(_without_settings(self._read_base_settings(), obsolete))
         return changed
 
+    def rely_on_slots(self, *, enabled: bool) -> bool:
+        """Choose the default of ``wal_keep_size``, and return whether the server must reload. Raise ``OSError``."""
+        with self._edit_lock:
+            (self._relies_on_slots.set if enabled else self._relies_on_slots.clear)()
+            return self._write_defaults()
+
     def _write_defaults(self) -> bool:
-        text = _render_settings(wal_retention.default_settings(wal_retention.measure_wal_space(self.cluster.data)))
+        space = wal_retention.measure_wal_space(self.cluster.data)
+        text = _render_settings(wal_retention.default_settings(space, relies_on_slots=self._relies_on_slots.is_set()))
         if self._uses_role_file and self.persistent_file.exists():  # Someone may take the role file for a leftover.
             text += _render_settings(_BLOCKING_SETTINGS)
         return self._update_volatile(self._defaults_file, text)

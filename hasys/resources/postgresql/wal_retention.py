@@ -12,6 +12,8 @@ from hasys.util.files import nearest_existing
 
 MIN_KEEP_BYTES = 1 << 30
 """The amount that is retained for absent replicas even if it exceeds a tenth of the file system."""
+STANDBY_KEEP_BYTES = 128 << 20
+"""The amount that a standby retains beyond what its slots and its last checkpoint need."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,15 +49,18 @@ def measure_wal_space(data: Path) -> WalSpace:
     return WalSpace(usage.total, usage.free + used)
 
 
-def default_settings(space: WalSpace) -> dict[str, str]:
+def default_settings(space: WalSpace, *, relies_on_slots: bool = False) -> dict[str, str]:
     """Return the WAL retention settings for the file system that ``space`` describes.
 
     pg_wal peaks at wal_keep_size plus the WAL between two checkpoints, which is about half of max_wal_size. With a
     quarter of the usable space for the former, any disk that can hold max_wal_size can hold the sum.
+
+    A standby that ``relies_on_slots`` keeps little, because after its promotion pg_rewind copies all of its pg_wal to
+    the former primary. A primary always keeps much, because its own rewind reads WAL that no slot retains.
     """
     keep = min(max(space.total // 10, MIN_KEEP_BYTES), space.usable // 4)
     return {
-        "wal_keep_size": _format_megabytes(keep),
+        "wal_keep_size": _format_megabytes(min(keep, STANDBY_KEEP_BYTES) if relies_on_slots else keep),
         "max_slot_wal_keep_size": _format_megabytes(space.slot_limit),
     }
 

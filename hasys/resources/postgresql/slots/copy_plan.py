@@ -100,6 +100,19 @@ def plan_copies(upstream: UpstreamSlots, standby: StandbyState) -> CopyPlan:
     return plan
 
 
+def slots_retain_all_wal(upstream: UpstreamSlots, standby: StandbyState, other_replicas: int) -> bool:
+    """Return whether this standby's copies retain the WAL that any known reader would need after a promotion."""
+    members = sum(slot.is_member for slot in upstream.wanted.values())
+    if upstream.has_slotless_reader or upstream.has_lagging_member or members < other_replicas:
+        return False
+    return all(
+        (copy := standby.slots.get(name)) is not None
+        and _is_usable(copy, upstream, standby)
+        and (copy.is_logical or copy.restart_lsn <= slot.restart_lsn)
+        for name, slot in upstream.wanted.items()
+    )
+
+
 def _is_usable(copy: Slot, upstream: UpstreamSlots, standby: StandbyState) -> bool:
     """Return whether a copy still represents a slot of the primary."""
     slot = upstream.wanted.get(copy.name)

@@ -18,7 +18,7 @@ from hasys.resources.postgresql.remote_primary_queries import UpstreamState, Ups
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.slots import files
 from hasys.resources.postgresql.slots.awaited_standbys import parse_runtime_settings
-from hasys.resources.postgresql.slots.copy_plan import CopyPlan, StandbyState, plan_copies
+from hasys.resources.postgresql.slots.copy_plan import CopyPlan, StandbyState, plan_copies, slots_retain_all_wal
 from hasys.resources.postgresql.slots.inventory import SlotInventory, read_inventory
 from hasys.resources.postgresql.slots.report import REPORT_PART, publish
 from hasys.resources.postgresql.slots.slot import (
@@ -152,6 +152,10 @@ class StandbySlots:
         self._needs_feedback = bool(logical)
         self._needs_native_sync = standby.allows_logical and any(slot.failover for slot in logical)
         await self._apply(plan, standby)
+        if plan.create or plan.drop:
+            standby = await self._read_standby_state(upstream.segment_size)
+        replicas = len(context.settings.peer_hosts())
+        await context.rely_on_slots(enabled=slots_retain_all_wal(upstream, standby, replicas))
         self._report(upstream, plan)
         await self._advance(plan.advance, standby.slots)
         if plan.fetch:
@@ -160,6 +164,7 @@ class StandbySlots:
 
     async def _continue_without_primary(self, inventory: SlotInventory, error: UpstreamUnavailable) -> None:
         """Protect the WAL disk and keep the report true while the standby streams but cannot query the primary."""
+        await self._context.rely_on_slots(enabled=False)
         standby = await self._read_standby_state(0)
         for slot in standby.slots.values():
             if standby.is_copy(slot) and standby.exceeds_limit(slot) and not slot.is_synced:

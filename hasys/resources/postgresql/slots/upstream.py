@@ -24,6 +24,9 @@ select jsonb_build_object(
   'history', pg_read_file('pg_wal/' || timeline || '.history', 0, 1000000, true),
   'segment', (select bytes_per_wal_segment from pg_control_init()),
   'redo', (select (redo_lsn - '0/0')::bigint from pg_control_checkpoint()),
+  'checkpoint', (select (checkpoint_lsn - '0/0')::bigint from pg_control_checkpoint()),
+  'has_slotless_reader', exists(select from pg_stat_replication
+    where pid <> all(select active_pid from pg_replication_slots where active)),
   'slots', (select coalesce(jsonb_agg(to_jsonb(s) - 'database'), '[]') from pg_replication_slots s where not temporary))
 from (select {_TIMELINE_SQL} as timeline) as here
 """  # noqa: S608
@@ -63,6 +66,10 @@ class UpstreamSlots:
     """The slots of which this standby needs a copy."""
     has_member_slot: bool
     """Whether the primary has a valid slot through which this standby can stream."""
+    has_slotless_reader: bool = False
+    """Whether something streams from the primary without a slot."""
+    has_lagging_member: bool = False
+    """Whether another standby lacks the last checkpoint. Its promotion would need a rewind to an earlier one."""
 
 
 async def query_slots(context: ReplicaContext, peer: Peer) -> UpstreamSlots:
@@ -74,9 +81,18 @@ async def query_slots(context: ReplicaContext, peer: Peer) -> UpstreamSlots:
     }
     wanted.pop(ARCHIVE_SLOT, None)
     has_member_slot = wanted.pop(member_slot_name(context.node), None) is not None
+    is_lagging = any(slot.is_member and slot.restart_lsn <= reply["checkpoint"] for slot in wanted.values())
     # After a failover, the former primary needs the WAL since its last checkpoint.
     wanted[member_slot_name(peer.name)] = Slot(member_slot_name(peer.name), restart_lsn=reply["redo"])
-    return UpstreamSlots(timeline, parse_history(reply["history"] or ""), reply["segment"], wanted, has_member_slot)
+    return UpstreamSlots(
+        timeline,
+        parse_history(reply["history"] or ""),
+        reply["segment"],
+        wanted,
+        has_member_slot,
+        reply["has_slotless_reader"],
+        is_lagging,
+    )
 
 
 async def fetch_files(

@@ -7,6 +7,7 @@ import pytest
 from hasys.resources.postgresql import wal_retention
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.slots import primary, standby
+from tests.integration.postgresql.kernel.divergence import fail_over_after, rejoin
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Node
 from tests.integration.postgresql.kernel.slot_helpers import move, slot_names, start_cluster, wait_for_query
 from tests.support.messages import has_message
@@ -95,3 +96,27 @@ async def test_slots_of_the_former_primary_do_not_hold_back_vacuum_after_a_switc
         await wait_for_query(
             env.primary, "select count(*) = 2 from pg_replication_slots where xmin::text::bigint > $1", newest
         )
+
+
+async def test_rewind_copies_no_old_wal_and_survives_checkpoints_on_both_sides(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(wal_retention, "STANDBY_KEEP_BYTES", 0)
+    monkeypatch.setattr(standby, "IDLE_SYNC_SECONDS", 0.1)
+    oldest, keeps_nothing = (
+        "select min(name) from pg_ls_waldir() where name !~ 'history'",
+        "current_setting('wal_keep_size') = '0'",
+    )
+    async with start_cluster(2, "min_wal_size = 2MB") as env:
+        old, new = env.primary, env.sync_standby
+        await wait_for_query(new, f"select {keeps_nothing}")
+        first_segment = await new.query_value(oldest)
+        await write_and_recycle_wal(old)
+        redo = await old.query_value("select redo_lsn from pg_control_checkpoint()")
+        await wait_for_query(new, "select restart_lsn >= $1 from pg_replication_slots", redo)
+        await new.query("checkpoint")
+        await fail_over_after(env, *["select pg_switch_wal()", "checkpoint"] * 3)
+        await wait_for_query(new, f"select not {keeps_nothing}")
+        await write_and_recycle_wal(new)
+        assert await new.query_value(oldest) > first_segment
+        await rejoin(old)
+        assert ReplicaState.REWINDING in old.states
+        assert ReplicaState.COPYING not in old.states

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.slots.awaited_standbys import AwaitedStandbys
-from hasys.resources.postgresql.slots.copy_plan import CopyPlan, StandbyState, plan_copies
+from hasys.resources.postgresql.slots.copy_plan import CopyPlan, StandbyState, plan_copies, slots_retain_all_wal
 from hasys.resources.postgresql.slots.files import CopyOrigin
 from hasys.resources.postgresql.slots.inventory import NO_END, SlotInventory, WalGap
 from hasys.resources.postgresql.slots.member_slots import (
@@ -260,3 +260,23 @@ def test_shutdown_checkpoint_counts_only_at_the_end_of_the_wal(kind: int, follow
 def test_logical_copy_without_its_wal_is_dropped_and_reported() -> None:
     result = plan([LOGICAL], [LOGICAL], oldest_wal=LOGICAL.restart_lsn + 1)
     assert (result.drop, result.fetch, list(result.problems)) == (["changes"], [], ["changes"])
+
+
+@pytest.mark.parametrize(
+    ("copies", "replicas", "changes", "expected"),
+    [
+        ([MEMBER, PHYSICAL], 1, {}, True),
+        ([MEMBER, PHYSICAL], 2, {}, False),
+        ([MEMBER, PHYSICAL], 1, {"has_slotless_reader": True}, False),
+        ([MEMBER, PHYSICAL], 1, {"has_lagging_member": True}, False),
+        ([MEMBER], 1, {}, False),
+        ([replace(MEMBER, restart_lsn=200), PHYSICAL], 1, {}, False),
+        ([replace(MEMBER, is_invalid=True), PHYSICAL], 1, {}, False),
+    ],
+)
+def test_standby_relies_on_slots_only_if_they_cover_every_reader(
+    copies: list[Slot], replicas: int, changes: dict[str, bool], expected: bool
+) -> None:
+    upstream = UpstreamSlots(3, {}, 64, {MEMBER.name: MEMBER, PHYSICAL.name: PHYSICAL}, True, **changes)
+    standby = StandbyState({slot.name: slot for slot in copies}, {}, 1000, 100, 10_000, 10, True)
+    assert slots_retain_all_wal(upstream, standby, replicas) is expected
