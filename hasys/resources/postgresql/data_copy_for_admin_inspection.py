@@ -42,7 +42,7 @@ The server accepts connections once it has replayed its WAL. Use pg_dump or \\co
 
 def required_space(cluster: PostgresCluster, link_to: Path | None = None) -> int:
     """Return the bytes that :func:`create` needs. Directories that can be hard-linked to ``link_to`` need none."""
-    sources = _source_directories(cluster).values()
+    sources = source_directories(cluster).values()
     return sum(disk_usage(source) for source in sources if link_to is None or not can_link(source, link_to))
 
 
@@ -52,7 +52,7 @@ def create(cluster: PostgresCluster, target: Path, timeline: int | None, *, link
     A standby is recovered along ``timeline``, if that is known. With ``link``, files are hard-linked where possible,
     and the caller must then remove the cluster's files without changing them.
     """
-    for name, source in _source_directories(cluster).items():
+    for name, source in source_directories(cluster).items():
         (link_tree if link else copy_tree)(source, target / name)
     make_standalone(cluster, target, timeline, cluster.data)
 
@@ -69,7 +69,7 @@ def make_standalone(cluster: PostgresCluster, target: Path, timeline: int | None
     write_file(target / "README", text, cluster.user, 0o644)
 
 
-def _source_directories(cluster: PostgresCluster) -> dict[str, Path]:
+def source_directories(cluster: PostgresCluster) -> dict[str, Path]:
     """Return the directories of the cluster by their names in the result."""
     linked = {
         _directory_name_for_link(link): link.resolve()

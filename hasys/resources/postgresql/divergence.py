@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -172,15 +172,20 @@ def count_commits(
     """Return the number of user commits in these spans, or None if they cannot all be read."""
     total = 0
     for span in spans:
-        if (count := _count_commits_in_span(cluster, control, span, segment_size)) is None:
+        if (count := count_in_span(cluster, control, span, segment_size, count_waldump_commits)) is None:
             return None
         total += count
     return total
 
 
-def _count_commits_in_span(
-    cluster: PostgresCluster, control: ControlData, span: WalSpan, segment_size: int
+def count_in_span(
+    cluster: PostgresCluster,
+    control: ControlData,
+    span: WalSpan,
+    segment_size: int,
+    count_records: Callable[[Iterator[str]], int],
 ) -> int | None:
+    """Return what ``count_records`` finds in the output of ``pg_waldump``, or None if the span cannot be read."""
     present = segments_in_span(cluster, span, segment_size)
     if span.end is not None and span.end <= span.start:
         return 0
@@ -198,7 +203,7 @@ def _count_commits_in_span(
     argv += [present[0].name, present[-1].name]  # Otherwise it may read the segment size of a preallocated file.
     try:
         with commands.Process(argv, timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C"}) as process:
-            count, dump = count_waldump_commits(process.lines()), process.wait()
+            count, dump = count_records(process.lines()), process.wait()
     except commands.CommandError:  # Red Hat ships pg_waldump in postgresql-contrib.
         return None
     end = _END_OF_WAL.search(dump.stderr)

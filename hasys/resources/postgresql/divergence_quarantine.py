@@ -87,7 +87,9 @@ def preserve(
     key = _verdict_cache_key(cluster, verdict, strays)
     if (verdict.keep is PreservationScope.NOTHING and not strays) or marker.preserved == key:
         return verdict
-    if verdict.keep is PreservationScope.EVERYTHING:
+    if verdict.keep is PreservationScope.EVERYTHING and verdict.commits and not is_new:
+        writer.save_diverged_cluster(verdict.reason, verdict.spans)
+    elif verdict.keep is PreservationScope.EVERYTHING:
         writer.save_database_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
     elif verdict.keep is PreservationScope.WAL:
         _preserve_wal(writer, verdict, upstream)

@@ -13,10 +13,11 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories
+from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories, partial_copy
 from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.divergence import WalSpan
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util.quarantine import NoSpace, Origin, Quarantine, check_space, copy_tree, disk_usage
+from hasys.util.quarantine import NoSpace, Origin, Quarantine, check_space, copy_tree, disk_usage, has_space
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,21 @@ class QuarantineWriter:
         size = data_copy_for_admin_inspection.required_space(self.cluster, self._parent if link else None)
         with self._new_entry(self.cluster.data, reason, size) as location:
             data_copy_for_admin_inspection.create(self.cluster, location, timeline, link=link)
+
+    def save_diverged_cluster(self, reason: str, spans: Sequence[WalSpan]) -> None:
+        """Save a cluster that differs from the primary's history only by ``spans``: whole if it fits, else in part."""
+        fits = has_space(self._parent, data_copy_for_admin_inspection.required_space(self.cluster))
+        if fits or (copy := partial_copy.plan(self.cluster, spans, self._parent)) is None:
+            self.save_database_cluster(reason, spans[-1].timeline)
+            return
+        if copy.pages:
+            reason = msg(
+                "postgresql.quarantine_partial",
+                "{reason}; for lack of space, the largest tables have only their changed pages",
+                reason=reason,
+            )
+        with self._new_entry(self.cluster.data, reason, copy.size) as location:
+            copy.create(location)
 
     def check_space_for_links(self) -> None:
         """Raise ``NoSpace`` if :meth:`save_database_cluster` with ``link`` would not fit."""

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
+from subprocess import CalledProcessError
 from types import SimpleNamespace
 
 import anyio
 import pytest
 
-from hasys.resources.postgresql import control_data, divergence, standby, synchronous_standby_names
+from hasys.resources.postgresql import control_data, divergence, partial_copy, standby, synchronous_standby_names
 from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.util.quarantine import disk_usage
 from tests.integration.postgresql.kernel.divergence import ROWS_QUERY, fail_over_after, rejoin
 from tests.integration.postgresql.kernel.environment import BIN_DIR, PORT, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import (
@@ -20,6 +22,7 @@ from tests.integration.postgresql.kernel.quarantine_helpers import (
     query_data_dir,
     replaced_program,
 )
+from tests.integration.postgresql.kernel.slot_helpers import start_cluster
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
@@ -272,3 +275,37 @@ async def test_commits_are_counted_although_pg_wal_has_preallocated_segments() -
         assert divergence.count_commits(cluster, control, [divergence.WalSpan(1, control.checkpoint)], size) == 0
         assert divergence.count_commits(cluster, control, [divergence.WalSpan(1, control.checkpoint + 4096)], size) == 0
         assert divergence.count_commits(cluster, control, [divergence.WalSpan(1, start, control.checkpoint)], size)
+
+
+async def test_diverged_commits_are_preserved_without_room_for_a_whole_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One change precedes the last checkpoint, and one updates a row whose large value is in older pages."""
+    monkeypatch.setattr(partial_copy, "MIN_TABLE_BYTES", 0)
+    async with start_cluster() as env:
+        for statement in (
+            "create role hasty",
+            "alter role hasty set synchronous_commit = off",
+            "create table big (n int primary key, note text, body text)",
+            "alter table big alter body set storage external",
+            "insert into big select n, 'old', repeat('x', 1000) from generate_series(1, 60000) n",
+            "update big set body = repeat('y', 100000) where n = 30000",
+            "checkpoint",
+            "insert into r values (0)",
+        ):
+            await env.primary.query(statement, timeout=60)
+        changes = (
+            "insert into big values (0, 'new', 'z')",
+            "checkpoint",
+            "update big set note = 'new' where n = 30000",
+        )
+        former = await fail_over_after(env, "set synchronous_commit = local", *changes)
+        space = SimpleNamespace(total=0, free=45 << 20)
+        monkeypatch.setattr("hasys.util.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: space))
+        await rejoin(former)
+        assert ReplicaState.COPYING not in former.states
+        data = only_entry(former).location / "data"
+        assert disk_usage(data) < space.free
+        query = "select n, length(body || '') from big where note = 'new' order by n"
+        with pytest.raises(CalledProcessError) as refusal:
+            await query_data_dir(data, query)
+        assert b"invalid page" in refusal.value.stderr
+        assert await query_data_dir(data, f"set zero_damaged_pages = on; {query}") == "0|1\n30000|100000"
