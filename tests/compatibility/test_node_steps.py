@@ -35,7 +35,13 @@ from hasys.v1 import objects_pb2 as pb
 from tests import ROOT
 
 RELEASE = "5144097a"
-LATER_STEPS: set[object] = {group_steps.skip_quarantine, pg.repair_settings, volume_steps.stage, volume_steps.commit}
+LATER_STEPS: set[object] = {
+    group_steps.skip_quarantine,
+    pg.repair_settings,
+    volume_steps.stage,
+    volume_steps.stage_part,
+    volume_steps.commit,
+}
 """The steps that this release does not have."""
 LATER_STEPS |= {
     getattr(schedule_steps, name)

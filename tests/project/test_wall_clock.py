@@ -72,6 +72,7 @@ ALLOWED_READERS = {
     "cli/time_arguments.py": "a time of day that the user entered",
     "cli/commands/manager_standby.py": "the age of the manager's replica",
     "cli/commands/support.py": "the name of a support bundle",
+    "node/volumes/tree_copy.py": "whether a file has changed during the copy, according to its ctime",
     "node/support_bundle.py": "the timestamps in a support bundle",
     "manager/certificate.py": "the validity period of a new certificate",
     "manager/auth/login_links.py": "the expiry of a login link",

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 
+from hasys.api.schema.node_steps.volume_steps import CopyProgress
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import provisioning
+from hasys.node.volumes.tree_copy import JOURNAL_NAME, TreeCopy
+from hasys.util.commands import UNTIL_STALLED
 from hasys.util.files import sync_directory
 
 TEMP_MOUNT_PREFIX = "/run/hasys-volume-"
@@ -26,6 +32,9 @@ A volume that has files but no marker has been in use and is never overwritten.
 """
 STAGING_DIRECTORY = ".hasys-staged"
 """Holds the copy until it is committed. No service finds it there, so it never has data that the source lacked."""
+PART_SECONDS = 30.0
+"""The usual duration of one part of a copy. An interruption loses at most one part."""
+_SURVEY_FACTOR, _MAX_PART_FACTOR = 20, 40
 _LOST_AND_FOUND = "lost+found"
 """Databases mistake this directory for one of their own. fsck(8) recreates it when necessary."""
 
@@ -51,13 +60,13 @@ def disk_usage(directory: str) -> int:
         )
     if not os.path.isdir(directory):
         return 0
-    return int(volumes_host.run("du", "-s", "-B1", directory, timeout=provisioning.LONG_TIMEOUT_SECONDS).split()[0])
+    return int(volumes_host.run("du", "-s", "-B1", directory, timeout=UNTIL_STALLED).split()[0])
 
 
 def import_directory(plan: VolumePlan, directory: str) -> bool:
     """Copy ``directory`` to the volume, leaving the source unchanged. Return False if the volume already had files.
 
-    An interrupted copy starts again from the beginning. Raises :class:`Refused`.
+    An interrupted copy resumes. Raises :class:`Refused`.
     """
     with mounted(plan) as mount_point:
         return copy_if_volume_unused(mount_point, directory)
@@ -83,7 +92,7 @@ def mounted(plan: VolumePlan) -> Iterator[Path]:
     try:
         yield Path(mount_point)
     finally:
-        volumes_host.run("umount", mount_point, timeout=provisioning.LONG_TIMEOUT_SECONDS)
+        volumes_host.run("umount", mount_point, timeout=UNTIL_STALLED)
         os.rmdir(mount_point)  # never recursively: it may still be mounted
         provisioning.demote(plan)
 
@@ -96,16 +105,46 @@ def copy_if_volume_unused(mount_point: Path, directory: str) -> bool:
 
 
 def stage_copy(mount_point: Path, directory: str) -> bool:
-    """Replace the staged copy of ``directory`` and return True, or return False if the volume has been in use."""
+    """Bring the staged copy of ``directory`` up to date and return True, or False if the volume has been in use."""
+    return stage_part(mount_point, directory, math.inf)["is_unused"]
+
+
+def stage_part(mount_point: Path, directory: str, seconds: float = PART_SECONDS) -> CopyProgress:
+    """Continue the staged copy of ``directory`` for about ``seconds``. Raises :class:`Refused`."""
+    is_unused, staging = _prepare_staging(mount_point, directory), mount_point / STAGING_DIRECTORY
+    if not is_unused or not os.path.isdir(directory):
+        return {"is_unused": is_unused, "is_complete": True, "resumed": 0, "done": 0, "total": 0}
+    copy, began = TreeCopy(Path(directory), staging), time.monotonic()
+    try:
+        copy.survey()
+        resumed, now = copy.done, time.monotonic()
+        # Each part surveys the tree again, which must remain a small share of the work.
+        end = now + max(seconds, min(_SURVEY_FACTOR * (now - began), _MAX_PART_FACTOR * seconds))
+        is_complete = copy.run(lambda: time.monotonic() >= end)
+    except OSError as error:
+        raise Refused(
+            msg(
+                "volume_step.copy_failed",
+                "cannot copy {path} to the volume: {cause}",
+                path=error.filename or directory,
+                cause=error.strerror,
+            )
+        ) from None
+    return {"is_unused": True, "is_complete": is_complete, "resumed": resumed, "done": copy.done, "total": copy.total}
+
+
+def _prepare_staging(mount_point: Path, directory: str) -> bool:
+    """Leave only the staging directory on the volume and return True, or return False if it has been in use."""
     marker, staging = mount_point / COPY_MARKER, mount_point / STAGING_DIRECTORY
-    if staging.exists():
+    entries = [path for path in mount_point.iterdir() if path not in (marker, staging)]
+    existing = [path for path in entries if path.name != _LOST_AND_FOUND]
+    if staging.exists() and (existing or not os.path.isdir(directory)):
         shutil.rmtree(staging)
-    existing = [path for path in mount_point.iterdir() if path.name not in (COPY_MARKER, _LOST_AND_FOUND)]
     if existing and not marker.exists():
         return False
-    for path in mount_point.rglob("*"):
+    for path in chain(entries, *(entry.rglob("*") for entry in entries if not entry.is_symlink())):
         name = path.relative_to(mount_point)
-        if path != marker and not path.is_dir() and not os.path.lexists(Path(directory, name)):
+        if not path.is_dir() and not os.path.lexists(Path(directory, name)):
             raise Refused(
                 msg(
                     "volume_step.unexpected_file",
@@ -118,17 +157,15 @@ def stage_copy(mount_point: Path, directory: str) -> bool:
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
     if (mount_point / _LOST_AND_FOUND).is_dir() and not any((mount_point / _LOST_AND_FOUND).iterdir()):
         (mount_point / _LOST_AND_FOUND).rmdir()
-    staging.mkdir()
+    staging.mkdir(exist_ok=True)
     shutil.copymode(mount_point, staging)
-    if os.path.isdir(directory):
-        volumes_host.run("cp", "-a", f"{directory}/.", str(staging), timeout=provisioning.LONG_TIMEOUT_SECONDS)
-    volumes_host.run("sync", "-f", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
     return True
 
 
 def commit_copy(mount_point: Path) -> None:
     """Move a complete staged copy to the root of the volume, which takes the owner and attributes of the source."""
     marker, staging = mount_point / COPY_MARKER, mount_point / STAGING_DIRECTORY
+    (staging / JOURNAL_NAME).unlink(missing_ok=True)
     entries = list(staging.iterdir())
     marker.touch()
     sync_directory(mount_point)
@@ -139,6 +176,6 @@ def commit_copy(mount_point: Path) -> None:
             path.rename(mount_point / path.name)
     volumes_host.run("cp", "-a", f"{staging}/.", str(mount_point))
     staging.rmdir()
-    volumes_host.run("sync", "-f", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    volumes_host.run("sync", "-f", str(mount_point), timeout=UNTIL_STALLED)
     marker.unlink()
     sync_directory(mount_point)

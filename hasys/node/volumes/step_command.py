@@ -64,6 +64,11 @@ def stage(text: str, folder: str) -> bool:
         return data_import.stage_copy(mount_point, folder)
 
 
+def stage_part(text: str, folder: str) -> steps.CopyProgress:
+    with data_import.mounted(from_json(text)) as mount_point:
+        return data_import.stage_part(mount_point, folder)
+
+
 def commit(text: str) -> None:
     with data_import.mounted(from_json(text)) as mount_point:
         data_import.commit_copy(mount_point)
@@ -146,6 +151,7 @@ def get_handlers() -> Handlers:
             steps.used.handled_by(lambda folder: data_import.disk_usage(folder)),
             steps.fill.handled_by(lambda text, folder: data_import.import_directory(from_json(text), folder)),
             steps.stage.handled_by(stage),
+            steps.stage_part.handled_by(stage_part),
             steps.commit.handled_by(commit),
             steps.state.handled_by(state),
             steps.connect.handled_by(volumes_repair.connect),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -9,9 +10,10 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import volume_steps
 from hasys.model import cluster_level
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import Refused
+from hasys.model.progress import ProgressEstimator, describe_progress
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.tracking import wait_for_abandoned_steps
@@ -19,6 +21,9 @@ from hasys.workflows.volumes import create
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
+
+MAX_IDLE_PARTS = 3
+"""The number of parts in a row after which a copy that does not advance is given up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +84,32 @@ async def create_volume(
 ) -> None:
     """Create the volume. The service is not affected yet. Raises :class:`Refused`."""
     # The copy of an interrupted attempt continues on its node, and keeps the volume mounted.
-    copies = (volume_steps.stage, volume_steps.commit, volume_steps.fill)
+    copies = (volume_steps.stage, volume_steps.stage_part, volume_steps.commit, volume_steps.fill)
     await wait_for_abandoned_steps(cluster, [shlex.join(step.prefix) for step in copies], volume_steps.stage.timeout)
     await create.provision_replicas(
         cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description, on_progress
     )
+
+
+async def _stage_in_parts(cluster: Client, volume: PendingVolume, on_progress: ProgressCallback) -> bool:
+    """Stage the copy for as long as it advances. Return False if the volume already has files."""
+    step, clock = volume_steps.stage_part(volume.plan.to_json(), volume.directory), asyncio.get_running_loop().time
+    began, estimator, best, idle_parts = clock(), None, -1, 0
+    while not (part := await call_step(cluster, volume.nodes[0], step, volume.description))["is_complete"]:
+        best, idle_parts = max(best, part["resumed"]), 0 if part["resumed"] > best else idle_parts + 1
+        if idle_parts == MAX_IDLE_PARTS:
+            raise Refused(
+                msg(
+                    "volume_workflow.source_changes",
+                    "the copy does not advance because {directory} keeps changing; stop the programs that write there",
+                    directory=volume.directory,
+                )
+            )
+        estimator = estimator or ProgressEstimator(began, done=part["resumed"])
+        estimator.update(part["done"], clock())
+        left = estimator.seconds_left(part["total"])
+        on_progress(concat("  ", describe_progress(part["done"], part["total"], estimator.rate, left)))
+    return part["is_unused"]
 
 
 async def copy_data(
@@ -94,7 +120,7 @@ async def copy_data(
 ) -> None:
     """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`.
 
-    Until ``before_commit`` is called, the service may resume in its directory, because another attempt copies it again.
+    Until ``before_commit`` is called, the service may resume in its directory, as another attempt updates the copy.
     """
     first, plan = volume.nodes[0], volume.plan.to_json()
     on_progress(
@@ -108,8 +134,11 @@ async def copy_data(
     )
     clusters = (await cluster.list("Cluster")).objects
     can_stage = all(obj.cluster.status.level >= cluster_level.STAGED_COPIES for obj in clusters)
-    stage = volume_steps.stage(plan, volume.directory)
-    is_filled = can_stage and await call_step(cluster, first, stage, volume.description)
+    if all(obj.cluster.status.level >= cluster_level.LARGE_DATA for obj in clusters):
+        is_filled = await _stage_in_parts(cluster, volume, on_progress)
+    else:
+        stage = volume_steps.stage(plan, volume.directory)
+        is_filled = can_stage and await call_step(cluster, first, stage, volume.description)
     if before_commit is not None:
         await before_commit()
     if is_filled:

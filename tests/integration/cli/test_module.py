@@ -285,6 +285,10 @@ def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
     """Return two servers, each with an empty /dev/sdb1 of 8 GiB. n2 has 1 GiB of data."""
 
     def respond(step: str, node: str, arguments: dict[str, Any]) -> Any:
+        if step == "stage_part":
+            done = nodes.steps.count("stage_part n2") << 29
+            sizes = {"resumed": done - (1 << 29), "done": done, "total": 1 << 30}
+            return {"is_unused": True, "is_complete": done >= 1 << 30, **sizes}
         return {"used": {"bytes": 1 << 30}, "stage": True}.get(step) or respond_ready(step, node, arguments)
 
     async def fake_apply(
@@ -309,7 +313,8 @@ def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
     assert sorted(servers.steps[:2]) == ["check n1", "check n2"]
     assert servers.steps[2:5] == ["used n2", "used n1", "try the objects"]
     assert sorted(servers.steps[5:7]) == ["make n1", "make n2"]
-    assert servers.steps[7:] == ["first n2", "stage n2", "commit n2", "apply the objects"]
+    assert servers.steps[7:] == ["first n2", "stage_part n2", "stage_part n2", "commit n2", "apply the objects"]
+    assert has_message(result.output, "progress.amount")
     assert server_commands[-1] == ("n1", "systemctl disable --now mariadb.service")
     volume = servers.objects[Ref("ReplicatedVolume", "mariadb", "mariadb-data")].replicated_volume
     assert (volume.spec.drbd_resource, volume.spec.device) == ("mariadb-data", "/dev/drbd2")

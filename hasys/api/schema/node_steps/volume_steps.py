@@ -46,6 +46,16 @@ class VolumeState(TypedDict, total=False):
     peers: list[PeerState]
 
 
+class CopyProgress(TypedDict):
+    """The state of a copy onto a volume, in bytes. ``resumed`` is the amount that was there before this part."""
+
+    is_unused: bool
+    is_complete: bool
+    resumed: int
+    done: int
+    total: int
+
+
 class BackupProgress(TypedDict):
     done: int
     size: int
@@ -86,6 +96,11 @@ def fill(text: str, folder: str) -> bool:
 @step("node volume stage", timeout=LONGEST_TIMEOUT_SECONDS)
 def stage(text: str, folder: str) -> bool:
     """Like :func:`fill`, but the next call replaces the copy unless :func:`commit` has run."""
+
+
+@step("node volume stage_part", timeout=LONGEST_TIMEOUT_SECONDS)
+def stage_part(text: str, folder: str) -> CopyProgress:
+    """Do the next part of the work of :func:`stage`."""
 
 
 @step("node volume commit", timeout=LONGEST_TIMEOUT_SECONDS)
