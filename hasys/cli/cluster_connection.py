@@ -13,6 +13,7 @@ from hasys.model.coded_messages import concat
 from hasys.model.errors import NoMajority, Unreached
 from hasys.portable import IS_WINDOWS
 from hasys.util import grpc_event_loop
+from hasys.util.commands import IdleTimeout
 
 if TYPE_CHECKING:
     from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
@@ -90,12 +91,19 @@ class DurationParam(click.ParamType[float]):
             self.fail(str(error), param, ctx)
 
 
+def relax_default_timeout(ctx: click.Context, param: click.Parameter, value: float) -> float:
+    """Let a long start or stop outlast the default timeout. One that the user has given stays a fixed limit."""
+    is_default = ctx.get_parameter_source("timeout") in (None, click.core.ParameterSource.DEFAULT)
+    return IdleTimeout(value) if is_default else value
+
+
 def timeout_option(default: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return the ``--timeout DURATION`` option. ``purpose`` completes the help text "How long to wait ..."."""
     return click.option(
         "--timeout",
         type=DurationParam(),
         default=default,
+        callback=relax_default_timeout,
         show_default=True,
         metavar="DURATION",
         help=f"How long to wait {purpose}.",

@@ -20,6 +20,7 @@ from hasys.model.errors import HasysError, Refused, Unknown
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.operation_requests import COMMAND_FILE_REASON
 from hasys.model.text_file_decoding import decode
+from hasys.util.commands import IdleTimeout
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -34,7 +35,7 @@ POLL_SECONDS = 1.0
 """Interval between two scans of the directory."""
 MAX_FILE_BYTES = 4096
 """Only this many bytes of a command file are read."""
-OPERATION_TIMEOUT_SECONDS = 90.0
+OPERATION_TIMEOUT_SECONDS = IdleTimeout(90.0)
 """Time to wait for one operation to finish."""
 ClientTask: TypeAlias = Callable[["Client"], Coroutine[Any, Any, None]]
 _OperationType = pb.OperationSpec.Type

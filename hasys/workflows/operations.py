@@ -15,6 +15,8 @@ from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.resource_progress import timeout_unless_progressing
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -84,6 +86,7 @@ async def run_operation(
     spec: pb.OperationSpec,
     timeout: float,
     on_update: Callable[[pb.Operation], None] = lambda _: None,
+    on_progress: ProgressCallback = ignore_progress,
 ) -> pb.Operation:
     """Create an operation, wait until it has finished, and return it.
 
@@ -92,7 +95,8 @@ async def run_operation(
     the result cannot be observed.
 
     ``on_update`` receives the operation whenever its progress message changes. The time in which it waits for
-    scheduled jobs does not count towards ``timeout``.
+    scheduled jobs does not count towards ``timeout``. An ``IdleTimeout`` begins again whenever a long start or stop
+    makes progress, which ``on_progress`` receives.
     """
     latest = await cluster.create_operation(spec)
 
@@ -124,8 +128,9 @@ async def run_operation(
             )
         )
 
+    node = spec.node if spec.type == pb.OperationSpec.Drain else ""
     try:
-        async with asyncio.timeout(timeout) as deadline:
+        async with timeout_unless_progressing(cluster, timeout, [spec.group], node, on_progress) as deadline:
             return await follow(deadline)
     except TimeoutError:
         reason = get_prose(latest.status, "message") or await _describe_blocker(cluster, spec.group)
@@ -199,11 +204,13 @@ async def list_interrupted_jobs(cluster: Client, operation: pb.Operation) -> lis
 
 async def wait_for_stop(cluster: Client, group: str, timeout: float) -> None:
     """Wait at most ``timeout`` for a stop of the group to end. Until then, the leader refuses to start it."""
-    async for _ in Attempts(timeout, 0.2):
-        operations = (obj.operation for obj in (await cluster.list("Operation", group)).objects)
-        pending = (item.spec for item in operations if item.status.state not in _FINAL_STATES)
-        if not any(spec.type == pb.OperationSpec.Stop for spec in pending):
-            return
+    with contextlib.suppress(TimeoutError):
+        async with timeout_unless_progressing(cluster, timeout, [group]):
+            async for _ in Attempts(math.inf, 0.2):
+                operations = (obj.operation for obj in (await cluster.list("Operation", group)).objects)
+                pending = (item.spec for item in operations if item.status.state not in _FINAL_STATES)
+                if not any(spec.type == pb.OperationSpec.Stop for spec in pending):
+                    return
 
 
 async def _describe_blocker(cluster: Client, group: str) -> str:

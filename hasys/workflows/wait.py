@@ -14,9 +14,10 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
 from hasys.model.farm_names import instance_name
+from hasys.util.waiting import timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.progress import with_timeout
+from hasys.workflows.resource_progress import timeout_unless_progressing
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -56,6 +57,7 @@ async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: f
 
     objects = await _watch_groups_until(
         cluster,
+        refs,
         condition,
         timeout,
         msg("object_wait.applied_unconfirmed", "applied, but cannot confirm that the objects are running"),
@@ -87,7 +89,7 @@ async def wait_until_gone(cluster: Client, deleted: Iterable[Ref], timeout: floa
     unconfirmed = msg(
         "object_wait.deletion_unconfirmed", "the deletion is stored, but cannot confirm that it is complete"
     )
-    await _watch_groups_until(cluster, describe_remaining, timeout, unconfirmed)
+    await _watch_groups_until(cluster, refs, describe_remaining, timeout, unconfirmed)
 
 
 def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
@@ -226,7 +228,7 @@ def _describe_state(ref: Ref, state: str, reason: str) -> UnmetCondition:
 
 
 async def _watch_groups_until(
-    cluster: Client, condition: WaitCondition, timeout: float, unconfirmed: str
+    cluster: Client, refs: Iterable[Ref], condition: WaitCondition, timeout: float, unconfirmed: str
 ) -> ObjectCache:
     """Watch the groups and their members until ``condition`` is met, and return the objects.
 
@@ -250,9 +252,12 @@ async def _watch_groups_until(
         except (Unavailable, Unknown) as error:
             raise TimedOut(concat(unconfirmed, ": ", str(error))) from None
 
-    await with_timeout(
-        timeout, follow(), lambda: msg("object_wait.in_progress", "still in progress: ") + join_texts("; ", lines)
-    )
+    try:
+        async with timeout_unless_progressing(cluster, timeout, {ref.group or ref.name for ref in refs}):
+            await follow()
+    except TimeoutError:
+        pending = msg("object_wait.in_progress", "still in progress: ") + join_texts("; ", lines)
+        raise timed_out(timeout, pending) from None
     return objects
 
 

@@ -488,7 +488,7 @@ def _execute(spec: pb.OperationSpec, timeout: float) -> None:
 
 
 async def _follow(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
-    operation = await run_operation(cluster, spec, timeout, print_operation_progress)
+    operation = await run_operation(cluster, spec, timeout, print_operation_progress, warn)
     if spec.type in _STOPPING_TYPES and operation.status.HasField("started"):
         for message in await list_interrupted_jobs(cluster, operation):
             warn(message)

@@ -11,7 +11,7 @@ from dataclasses import replace
 import click
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, relax_default_timeout, run_with_client
 from hasys.cli.cluster_context_selection import context_option, require_context_path
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import NODE
@@ -46,6 +46,7 @@ _SUBJECT = "cluster.rolling"
     "--timeout",
     type=DurationParam(),
     default="1h",
+    callback=relax_default_timeout,
     show_default=True,
     metavar="DURATION",
     help="How long to wait for each drain, command, reboot and resync. A command is never killed.",

@@ -23,10 +23,11 @@ from hasys.cli.top.screens import ConfirmationScreen, DetailScreen
 from hasys.cli.top.status_feed import SnapshotFeed
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import describe_operation, run_operation, with_job_wait
 
-_OPERATION_TIMEOUT_SECONDS = 90.0
+_OPERATION_TIMEOUT_SECONDS = IdleTimeout(90.0)
 """How long to wait for an operation. After that it continues and is reported as in progress."""
 _COLORED_COLUMNS = ("PHASE", "STATE", "FAILOVER")
 """The columns whose values are colored according to their meaning."""

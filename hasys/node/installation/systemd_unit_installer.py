@@ -377,6 +377,7 @@ def _render_node_unit(config: NodeConfig, parts: Sequence[str]) -> str:
     common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
     hand_over = (
         f"ExecStop={_quote_for_unit(stop_command)}\n"
+        "NotifyAccess=exec\n"  # The hand-over extends its timeout while a stop makes progress.
         f"TimeoutStopSec={HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout:g}s\n"
     )
     description = "node: switches its groups over when stopped" if config.me.runs_groups else "witness"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
@@ -13,6 +13,7 @@ from hasys.config import NodeCommand, NodeConfig
 from hasys.config.arbiter import NFS, SMB
 from hasys.guard import arbiter_worker
 from hasys.guard import client as guard
+from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
 from hasys.util import commands, systemd
@@ -32,6 +33,8 @@ _CONNECT_TIMEOUT_SECONDS = 5.0
 """Time limit for finding a server that knows which groups run on this node."""
 _TIMEOUT_MARGIN_SECONDS = 10.0
 """Added to the longest stop timeout to allow for the start on the other node and for a lost datagram."""
+_LONG_SHUTDOWN_SECONDS = 24 * 3600.0
+"""The time that a shutdown gets once a stop has outlasted its usual limit."""
 _GUARD_TIMEOUT_SECONDS = 1.0
 _POLL_SECONDS = 1.0
 """Interval between two checks whether the cluster still has a majority."""
@@ -115,12 +118,13 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
                 groups, stop_timeout = await _held_groups_and_stop_timeout(cluster, config.name)
         except TimeoutError:
             raise Unavailable(msg("hand_over.no_quorum", "the cluster has no quorum")) from None
-        _extend_shutdown_timeout(
-            stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0),
-            on_progress,
-        )
+        needed = stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0)
+        _extend_shutdown_timeout(needed, on_progress)
         spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=config.name, reason=DRAIN_REASON)
-        operation = await _drain_or_abort_on_quorum_loss(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
+        timeout = commands.IdleTimeout(stop_timeout + _TIMEOUT_MARGIN_SECONDS)
+        with closing(Notifier(os.environ.get("NOTIFY_SOCKET", ""))) as notifier:
+            on_stop_progress = _keep_systemd_waiting(notifier, needed, on_progress)
+            operation = await _drain_or_abort_on_quorum_loss(cluster, config, spec, timeout, on_stop_progress)
         result = restore_codes(operation.status.message, operation.status.codes) or operation.status.state
         return (
             concat(", ".join(groups), ": ", result)
@@ -129,8 +133,25 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
         )
 
 
+def _keep_systemd_waiting(notifier: Notifier, needed: float, on_progress: ProgressCallback) -> ProgressCallback:
+    """Return a callback for the progress of a stop, after which systemd must wait another ``needed`` seconds."""
+    clock = asyncio.get_running_loop().time
+    began, allowed = clock(), max(needed, systemd.DEFAULT_HAND_OVER_SECONDS)
+
+    def extend(line: str) -> None:
+        nonlocal allowed
+        on_progress(msg("hand_over.result", "hand-over: {message}", message=line))
+        notifier.send(f"EXTEND_TIMEOUT_USEC={(needed + systemd.SHUTDOWN_MARGIN_SECONDS) * 1e6:.0f}")
+        # As late and as rarely as possible, because the reload makes systemd forget the extensions of all units.
+        if clock() - began > allowed:
+            allowed = _LONG_SHUTDOWN_SECONDS + clock() - began
+            _extend_shutdown_timeout(allowed, on_progress)
+
+    return extend
+
+
 async def _drain_or_abort_on_quorum_loss(
-    cluster: Client, config: NodeConfig, spec: pb.OperationSpec, timeout: float
+    cluster: Client, config: NodeConfig, spec: pb.OperationSpec, timeout: float, on_progress: ProgressCallback
 ) -> pb.Operation:
     """Run the operation that moves this node's groups away before a shutdown, and wait for it to complete.
 
@@ -139,7 +160,7 @@ async def _drain_or_abort_on_quorum_loss(
     When all nodes shut down together, the others may leave first and take the majority with them. No leader then
     records the end of the operation.
     """
-    drain = asyncio.create_task(run_operation(cluster, spec, timeout))
+    drain = asyncio.create_task(run_operation(cluster, spec, timeout, on_progress=on_progress))
     abandon = asyncio.create_task(_wait_until_idle_without_majority(cluster, config))
     try:
         await asyncio.wait((drain, abandon), return_when=asyncio.FIRST_COMPLETED)

@@ -8,12 +8,14 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
+from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.service_protection import Handback
 from hasys.modules import templates
 from hasys.modules.definition import Module, PrepareStep, is_condition_met
 from hasys.util import dataclass_json
+from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.upgrade import directory_paths
 from hasys.workflows.manifests.apply import delete_objects
@@ -25,7 +27,7 @@ from hasys.workflows.tracking import TrackedCommand, check_no_group_change, wait
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-PREPARE_TIMEOUT_SECONDS = 600
+PREPARE_TIMEOUT_SECONDS = IdleTimeout(LONGEST_TIMEOUT_SECONDS)
 """The timeout for each preparation command before the first apply. A database must flush its data before it stops."""
 
 SERVICE_KINDS = ("SystemdUnit", "Application", "Database", "PostgreSQL", "OcfResource")

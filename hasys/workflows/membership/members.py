@@ -13,6 +13,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.placement_records import NodeState, Phase
+from hasys.util.commands import IdleTimeout
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 
 DRAIN_REASON = "leave"
-DRAIN_TIMEOUT_SECONDS = 600.0
+DRAIN_TIMEOUT_SECONDS = IdleTimeout(600.0)
 """Time limit for the groups to move to other nodes."""
 RELEASE_TIMEOUT_SECONDS = 60.0
 """Time limit for this node to release everything of the groups that have moved."""

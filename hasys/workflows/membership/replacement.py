@@ -37,6 +37,7 @@ from hasys.workflows.membership.members import (
 from hasys.workflows.membership.temporary_drain import drained_until_prepared
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection
+from hasys.workflows.resource_progress import ResyncWatch
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -399,10 +400,15 @@ async def _warn_about_fencing(client: Client, node: str, on_warning: ProgressCal
 
 
 # ---------------------------------------------------------------- Waiting
-async def _wait(explain: Callable[[], Awaitable[str]], timeout: float, on_progress: ProgressCallback) -> None:
+async def _wait(
+    explain: Callable[[], Awaitable[str]],
+    timeout: float,
+    on_progress: ProgressCallback,
+    attempts: Attempts | None = None,
+) -> None:
     """Poll until ``explain`` returns no reason to wait, and report each new reason. Raises :class:`TimedOut`."""
     reported = set[str]()
-    async for _ in Attempts(timeout, POLL_SECONDS):
+    async for _ in attempts or Attempts(timeout, POLL_SECONDS):
         if not (reason := await explain()):
             return
         if reason not in reported:
@@ -442,9 +448,11 @@ async def _wait_for_replicas(
     client: Client, node: str, groups: Sequence[str], timeout: float, on_progress: ProgressCallback
 ) -> None:
     """Wait until the node could take over each of the groups that run. A stopped group synchronizes when it starts."""
+    attempts, resyncs = Attempts(timeout, POLL_SECONDS), ResyncWatch(node, timeout)
 
     async def explain() -> str:
         status = await client.status()
+        resyncs.extend(attempts, status)
         is_remote = any(view.name == node and view.site != status.cluster.home for view in status.nodes)
         for view in status.groups:
             if view.name in groups and not view.stopped:
@@ -454,7 +462,7 @@ async def _wait_for_replicas(
         return ""
 
     if groups:
-        await _wait(explain, timeout, on_progress)
+        await _wait(explain, timeout, on_progress, attempts)
 
 
 def _find_obstacles(objects: GroupObjects, view: api.GroupView, node: str, is_remote: bool) -> Iterator[str]:

@@ -16,6 +16,7 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.operations import run_operation_or_raise
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 POLL_SECONDS = 1.0
 """The interval between checks of the progress."""
-OPERATION_TIMEOUT_SECONDS = 3600.0
+OPERATION_TIMEOUT_SECONDS = IdleTimeout(3600.0)
 """The time to wait for the group to stop or start. The leader ends such an operation much earlier."""
 _REASON = "hasys postgresql restore"
 

@@ -17,6 +17,7 @@ from hasys.api.schema.node_steps import postgresql_steps
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.major_upgrade_steps import WAIT_SECONDS, Step, StepReport, StepRequest
+from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.operations import run_operation_or_raise
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 REQUEST_TIMEOUT_SECONDS = WAIT_SECONDS + 60.0
-RESTART_TIMEOUT_SECONDS = 900.0
+RESTART_TIMEOUT_SECONDS = IdleTimeout(900.0)
 """The time that a rollback waits for the group to stop, and for it to start."""
 CLEANUP_TIMEOUT_SECONDS = 60.0
 """The time that the removal of the unused instances may take after a failure."""

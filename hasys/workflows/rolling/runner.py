@@ -24,6 +24,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import CallFailed, call_step
 from hasys.workflows.operations import run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback
+from hasys.workflows.resource_progress import ResyncWatch
 from hasys.workflows.rolling import plan as plans
 
 if TYPE_CHECKING:
@@ -230,9 +231,11 @@ class RollingRunner:
     async def _wait(self, explain: Callable[[api.StatusResponse], Awaitable[str]]) -> api.StatusResponse:
         """Return the first status for which ``explain`` returns "". Members may be unreachable meanwhile."""
         announced, announce_at = "", QUIET_SECONDS
+        resyncs = ResyncWatch(self.plan.node, self._timeout)
         async for _ in (attempts := Attempts(self._timeout, POLL_SECONDS)):
             try:
                 status = await self._cluster.status()
+                resyncs.extend(attempts, status)
                 if not (reason := await explain(status)):
                     if announced:
                         self._update(waiting="")

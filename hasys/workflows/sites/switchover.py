@@ -14,11 +14,12 @@ from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
-from hasys.util.waiting import Attempts, poll_async
+from hasys.util.waiting import Attempts, poll_async, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import wait_for_stop
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
+from hasys.workflows.resource_progress import timeout_unless_progressing
 from hasys.workflows.tracking import TrackedCommand, track_command
 
 if TYPE_CHECKING:
@@ -265,7 +266,11 @@ async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], 
             if obstacles:
                 await asyncio.sleep(_POLL_SECONDS)
 
-    await with_timeout(timeout, poll(), lambda: join_texts("; ", obstacles))
+    try:
+        async with timeout_unless_progressing(cluster, timeout, names):
+            await poll()
+    except TimeoutError:
+        raise timed_out(timeout, join_texts("; ", obstacles)) from None
 
 
 async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.YieldSiteResponse:

@@ -1,0 +1,48 @@
+"""Test in virtual time how long a command waits for a start or stop that makes progress."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+
+import anyio
+import pytest
+
+from hasys.api.schema.kinds import wrap
+from hasys.util.commands import IdleTimeout
+from hasys.util.waiting import Attempts
+from hasys.v1 import api_pb2 as api
+from hasys.workflows.resource_progress import ResyncWatch, timeout_unless_progressing
+from tests.support.asyncio_backend import anyio_backend  # noqa: F401
+from tests.support.cli.fake_cluster import web_ip
+
+pytestmark = pytest.mark.anyio
+
+
+async def watch_progress_for_a_day(_kinds: object) -> AsyncIterator[api.WatchResponse]:
+    resource = web_ip("Stopping")
+    for minute in range(1, 2000):
+        resource.status.progress = min(minute, 1440)
+        yield api.WatchResponse(changes=[api.Change(object=wrap(resource))])
+        await anyio.sleep(60)
+
+
+@pytest.mark.parametrize(
+    ("timeout", "group", "waited"), [(IdleTimeout(90), "web", 86430), (IdleTimeout(90), "db", 90), (90.0, "web", 90)]
+)
+async def test_idle_timeout_counts_from_the_last_progress_of_its_group(timeout: float, group: str, waited: int) -> None:
+    began = anyio.current_time()
+    with pytest.raises(TimeoutError):
+        async with timeout_unless_progressing(SimpleNamespace(watch=watch_progress_for_a_day), timeout, [group]):
+            await anyio.sleep_forever()
+    assert anyio.current_time() - began == pytest.approx(waited, abs=5)
+
+
+@pytest.mark.parametrize(("timeout", "waited"), [(IdleTimeout(600), 5600), (600.0, 600)])
+async def test_wait_for_a_replica_lasts_while_its_resync_advances(timeout: float, waited: int) -> None:
+    status, watch = api.StatusResponse(), ResyncWatch("n2", timeout)
+    replica = status.groups.add().resources.add().copies.add(node="n2", state="Joining")
+    async for elapsed in (attempts := Attempts(timeout, 10)):
+        replica.bytes_left = max(1, 5000 - round(elapsed))
+        watch.extend(attempts, status)
+    assert attempts.elapsed == pytest.approx(waited)
