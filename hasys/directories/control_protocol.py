@@ -14,6 +14,7 @@ from enum import StrEnum
 from typing import Any, TypeAlias
 
 from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
+from hasys.model.weekly_hours import WeeklyHours
 from hasys.util import dataclass_json
 
 MAX_LINE_BYTES = 1 << 20
@@ -88,6 +89,10 @@ class Settings:
     """The names of the directories in write-back mode. Only a primary uses this, so a change restarts no worker."""
     departing: tuple[str, ...] = ()
     """The other nodes at this site that are shutting down."""
+    compare_limit: int = 0
+    """The bytes per second that verifications read, or 0 for no limit."""
+    compare_hours: tuple[WeeklyHours, ...] = ()
+    """The windows in which a regular verification may run. Without any, it may always run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +193,18 @@ class Role(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class VerificationStatus:
+    """The progress of an unfinished verification. A figure is 0 if it is unknown."""
+
+    bytes_done: int = 0
+    files_done: int = 0
+    bytes_total: int = 0
+    paused: bool = False
+    rate: float = 0.0
+    seconds_left: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
 class PeerStatus:
     """The status of another node's replica, as the primary sees it."""
 
@@ -216,6 +233,7 @@ class PeerStatus:
     """
     current: bool = False
     """Whether nothing has changed since ``until``."""
+    verification: VerificationStatus | None = None
 
 
 @dataclass(frozen=True, slots=True)

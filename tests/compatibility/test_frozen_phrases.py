@@ -222,7 +222,7 @@ def test_verdict_comes_from_text_of_older_worker() -> None:
 def test_older_agent_reads_same_verdicts() -> None:
     events: list[ReplicaEvent] = []
     replicas, peer = Mock(_on_event=events.append, _drop_reasons={}), Mock(node="n2")
-    ReplicaSet._finish_verification(replicas, peer, Mock(mismatches={}))
+    ReplicaSet._on_verification_result(replicas, peer, Mock(mismatches={}, read_error=None))
     ReplicaSet._drop_out_of_sync_replica(replicas, peer, NONSENSE)
     assert [(event.replica, event.verdict) for event in events] == [("n2", "same"), ("n2", "different")]
     for event in events:

@@ -13,9 +13,9 @@ from hasys.directories.protocol.changes import ROOT, STAGING, Renamed
 from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord
 from hasys.directories.protocol.messages import StartResync
 from hasys.directories.protocol.receiver_session import ReceiverSession
-from hasys.directories.protocol.replica_set import MISMATCH_REASON
 from hasys.directories.protocol.resync_receiver import BACKUP_PREFIX
 from hasys.directories.protocol.verification import Verifier
+from hasys.directories.protocol.verification_report import MISMATCH_REASON
 from hasys.model import compat
 from tests.sim.directories.filesystem import Inode
 from tests.sim.directories.scripted import ScriptedWorld
@@ -69,7 +69,7 @@ def _compare_until_found(world: ScriptedWorld) -> None:
     """Start a comparison, and stop the clock when the primary has seen the first difference."""
     primary = world.app().primary
     primary.start_verification()
-    verifier = primary.peers["n2"].join
+    verifier = primary.peers["n2"].verifier
     assert isinstance(verifier, Verifier)
     deadline = world.clock.now + 5
     while not verifier.mismatches:
@@ -147,10 +147,14 @@ def test_checkpoint_during_a_comparison_does_not_erase_the_difference(
 
 def _pause_comparison(world: ScriptedWorld) -> None:
     """Let a comparison find a difference and then continue for a long time, as it does in a large directory."""
+    world.create("last")
+    world.write("last", LARGE_TEXT * 4)
+    world.run(5)
     _compare_until_found(world)
-    verifier = world.app().primary.peers["n2"].join
+    verifier = world.app().primary.peers["n2"].verifier
     assert verifier is not None
-    verifier.backoff = 1000
+    assert not verifier.is_complete
+    verifier.step = lambda: 0
     assert world.write("busy", "new!")
     world.run(5)  # A checkpoint completes meanwhile.
 

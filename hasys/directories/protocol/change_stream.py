@@ -111,10 +111,11 @@ class ChangeStream:
         return bool(chain)
 
     def forget(self, id: ObjectId) -> None:
-        """Tell the receivers that the kernel has forgotten an object, except for those whose resync still needs it."""
+        """Tell the receivers that the kernel has forgotten an object, except for those that are still comparing it."""
         self.located.discard(id)
         if self.receivers:
             frame = pack(Forgotten(id), self.number)
             for peer in self.receivers:
-                if peer.join is None or not peer.join.needs_object_addressable(id):
+                work = peer.join or peer.verifier
+                if work is None or not work.needs_object_addressable(id):
                     peer.link.send(frame)

@@ -12,6 +12,7 @@ from hasys.directories.protocol.resync_sender import ResyncSender
 
 if TYPE_CHECKING:
     from hasys.directories.protocol.async_sender import AsyncSender
+    from hasys.directories.protocol.verification import Verifier
 
 MAX_RESYNC_BACKLOG_BYTES = 64 << 20
 """Above this backlog, writes are not sent to a resyncing replica. Their ranges are compared later instead."""
@@ -132,6 +133,8 @@ class Peer:
     final_checkpoint: bytes = b""
     """The name of the checkpoint that ends the resync."""
     join: ResyncSender | None = None
+    verifier: Verifier | None = None
+    """Unlike ``join``, it leaves the fast path on, because a verification with a rate limit can take days."""
     byte_budget: float = 0.0
     async_sender: AsyncSender | None = None
     """The sender for an asynchronous replica. No write ever waits for such a replica."""

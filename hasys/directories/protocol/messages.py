@@ -280,6 +280,28 @@ class ListAhead:
 
 
 @dataclass(frozen=True, slots=True)
+class VerificationPosition:
+    """Everything before this path, and before this offset in its file, has been verified."""
+
+    path: tuple[bytes, ...] = ()
+    offset: int = 0
+    bytes_done: int = 0
+    files_done: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class VerificationState:
+    """What the receiver needs to continue the verifications if it becomes the primary. It stores this frame."""
+
+    verified_at: int
+    """The end of the last verification in seconds since the epoch, or 0 if it is unknown."""
+    positions: Mapping[str, VerificationPosition]
+    """The unfinished verifications, by the node of the other replica."""
+    requested: tuple[str, ...]
+    """The nodes whose verification a user has requested."""
+
+
+@dataclass(frozen=True, slots=True)
 class BeginBatch:
     """A batch starts or resumes. The reply is ``BatchProgress``.
 
@@ -343,6 +365,8 @@ class ReplyFlag(IntFlag):
     """The receiver understands ``PartialListing``, ``CompareParts``, ``CompareEntries`` and ``ReadAheadRequest``."""
     SAME_PRIMARY = 2
     """The replica is on the primary's timeline, and its last primary was on the same node."""
+    STORES_VERIFICATION = 4
+    """The receiver understands ``VerificationState``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -493,6 +517,7 @@ ToReceiver: TypeAlias = (
     | CompareParts
     | CompareEntries
     | ReadAheadRequest
+    | VerificationState
     | BeginBatch
     | FullListing
     | AbsentNames

@@ -85,6 +85,7 @@ class Primary:
             self._announcer.settle,
         )
         self.checkpoints = self._replicas.checkpoints
+        self.verifications = self._replicas.verifications
         self._held: list[tuple[Sequence[Touched], Callback]] = []
         """Changes that are held back because they would force a resync of a replica that may still reconnect as
         identical.
@@ -311,7 +312,7 @@ class Primary:
 
     def start_verification(self) -> None:
         """Compare all objects with the other replicas in the background. Differences are reported and then resynced."""
-        self._replicas.start_verification()
+        self.verifications.request(self.in_sync_set.needed())
 
     # ---- interface for the file system
 

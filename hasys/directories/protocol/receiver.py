@@ -8,7 +8,7 @@ from contextlib import suppress
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import STAGING
 from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, PeerConnection, Spool
-from hasys.directories.protocol.messages import Located, ReplicaFailed, ToReceiver
+from hasys.directories.protocol.messages import Located, ReplicaFailed, ToReceiver, VerificationState
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError
@@ -40,6 +40,8 @@ class Receiver:
         """Returns True if it reads the object from the disk first, in which case it calls the callback later."""
         self.release_located: Callable[[LocatedObjects], None] = LocatedObjects.clear
         """Releases the objects of a connection that has ended, at once or gradually."""
+        self.on_verification_state: Callable[[VerificationState], None] = lambda _state: None
+        """Called with the progress of the primary's verifications."""
         self.replicated_id = b""
         """The ID after which the objects of this node's last primary may have reached no other replica, if any."""
         self._on_ended = on_ended

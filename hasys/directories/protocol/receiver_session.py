@@ -67,6 +67,7 @@ from hasys.directories.protocol.messages import (
     ToReceiver,
     TruncateLog,
     Unchanged,
+    VerificationState,
     chunk_records,
 )
 from hasys.directories.protocol.name_snapshots import NameSnapshots
@@ -96,6 +97,7 @@ class SessionOwner(Protocol):
     release_located: Callable[[LocatedObjects], None]
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
+    on_verification_state: Callable[[VerificationState], None]
     on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
 
     def is_active(self, session: ReceiverSession) -> bool:
@@ -364,6 +366,8 @@ class ReceiverSession:
             case SegmentsDurable(names):
                 for name in names:
                     log.mark_durable(name, lambda: None)
+            case VerificationState():
+                self._owner.on_verification_state(message)
             case Unchanged(time):
                 self._advance_replicated_until(time)
             case Listing() if resync is not None and (adoptions := resync.suspects.prepare_adoptions(message)):
@@ -433,7 +437,7 @@ class ReceiverSession:
             self._diverged_from = hello.in_sync_set.writer
         for records in chunk_records(changes):
             self.send(records)
-        flags, primary = ReplyFlag.EXTENDED_RESYNC, hello.in_sync_set
+        flags, primary = ReplyFlag.EXTENDED_RESYNC | ReplyFlag.STORES_VERIFICATION, hello.in_sync_set
         if (metadata.copies.writer, metadata.line) == (primary.writer, primary.line):
             flags |= ReplyFlag.SAME_PRIMARY
         self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common), flags)

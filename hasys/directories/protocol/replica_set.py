@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-from hasys.directories.protocol import messages, provisional_records, unlogged_changes
+from hasys.directories.protocol import messages, provisional_records, unlogged_changes, verification_report
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_map import KnownChanges, RemoteHistory
 from hasys.directories.protocol.change_stream import ChangeStream
@@ -25,14 +25,13 @@ from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 from hasys.directories.protocol.resync_sender import ResyncOptions, ResyncSender
 from hasys.directories.protocol.verification import Verifier
+from hasys.directories.protocol.verification_set import VerificationSet
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Drop, Settle
-from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import DIFFERENT, SAME
 
 SLOW_DISK_REASON = msg("directory_replica.slow_disk", "the replica's disk is too slow; resync starts after a backoff")
-MISMATCH_REASON = "verification found differences"
 
 
 class ReplicaEvent(NamedTuple):
@@ -127,8 +126,7 @@ class ReplicaSet:
         """The reason why each replica was dropped, until it receives changes again."""
         self._mismatches: dict[str, dict[IntentRecord, None]] = {}
         """The mismatches that verifications have found, by node. Only a resync clears them; a checkpoint does not."""
-        self._unverified: set[str] = set()
-        """The replicas whose verification is requested and has not ended. The request outlasts a connection."""
+        self.verifications = VerificationSet(self.peers, self._create_verifier, self._on_verification_result)
 
     def begin(self) -> None:
         """Start the object IDs and the checkpoints, once this node has become the primary."""
@@ -156,8 +154,7 @@ class ReplicaSet:
             del self.peers[node]
             if peer.join is not None:
                 peer.join.close()
-            if isinstance(peer.join, Verifier):
-                self._record_verification_mismatches(peer, peer.join)
+            self.verifications.end_verifier(peer)
             if peer.async_sender is not None:
                 peer.async_sender.on_disconnected()
             if peer.state >= PeerState.RESYNCING:  # a mere connection does not show that the replica works
@@ -182,6 +179,7 @@ class ReplicaSet:
         :meth:`reconcile_in_sync_set` decides separately whether such a replica leaves the in-sync set.
         """
         elapsed, self.now = now - self.now, now
+        self.verifications.tick(now)
         self._stream.change_map.prune(self._replica.log.durable_checkpoints())
         self.departures.advance_time(elapsed)
         self._disconnect_departing_replicas()
@@ -228,7 +226,7 @@ class ReplicaSet:
     def _drop_out_of_sync_replica(self, peer: Peer, reason: str) -> None:
         """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
-        self._unverified.discard(peer.node)
+        self.verifications.on_dropped(peer.node)
         text = msg(
             "directory_replica.out_of_sync",
             "{en_replica} {node} {en_phrase}: {reason}",
@@ -275,6 +273,8 @@ class ReplicaSet:
                 peer.async_sender.on_compare_reply(message)
             case _ if isinstance(message, messages.ResyncReply) and peer.join is not None:
                 peer.join.on_reply(message)
+            case _ if isinstance(message, messages.ResyncReply) and peer.verifier is not None:
+                peer.verifier.on_reply(message)
             case messages.BatchProgress() if peer.async_sender is not None:
                 peer.async_sender.on_received_count(message)
             case messages.ReplicaFailed(reason):
@@ -323,14 +323,6 @@ class ReplicaSet:
         """Return the records of the local log since the named checkpoint, with the provisional ones resolved."""
         self._settle_log()
         return provisional_records.resolve({self._replica.node: self._replica.log.records_since(name)})
-
-    def _record_verification_mismatches(self, peer: Peer, verifier: Verifier) -> None:
-        """Remember what a verification has found.
-
-        A replica that runs an earlier release does not record that itself.
-        """
-        if verifier.mismatches:
-            self._mismatches.setdefault(peer.node, {}).update(verifier.mismatches)
 
     def _start_replication_to(self, peer: Peer) -> None:
         """Start to send changes to a replica, if possible.
@@ -416,23 +408,16 @@ class ReplicaSet:
 
         Returns False if nothing can be done until a message arrives or the next tick.
         """
-        busy = False
-        self._start_verifiers()
+        busy = self.verifications.step(under_load)
         for peer in self.peers.values():
             if peer.state == PeerState.ASYNC and peer.async_sender is not None:
                 busy = bool(peer.async_sender.step(self.limits)) or busy
         for peer in self._stream.receivers:
-            if (
-                peer.join is None
-                or peer.state not in (PeerState.RESYNCING, PeerState.IN_SYNC)
-                or not peer.can_send_resync_data(self.limits)
-            ):
+            if peer.join is None or peer.state != PeerState.RESYNCING or not peer.can_send_resync_data(self.limits):
                 continue
             peer.join.listing_size = LISTING_SIZE_UNDER_LOAD if under_load else LISTING_SIZE
             followed, sent = peer.followed, peer.join.step()
-            if sent is None and isinstance(peer.join, Verifier):
-                self._finish_verification(peer, peer.join)
-            elif sent is None and peer.async_sender is not None:
+            if sent is None and peer.async_sender is not None:
                 self._finish_async_resync(peer, peer.async_sender)
             elif sent is None:
                 self._finish_resync(peer)
@@ -451,59 +436,23 @@ class ReplicaSet:
         self.update_required_replicas()
         peer.final_checkpoint = self.checkpoint(peer)
 
-    def start_verification(self) -> None:
-        """Start a full comparison with every in-sync replica, now or as soon as it is connected."""
-        self._unverified = set(self._in_sync_set.needed())
-        self._start_verifiers()
+    def _create_verifier(self, peer: Peer, start: messages.VerificationPosition) -> Verifier:
+        options = ResyncOptions(bool(peer.flags & messages.ReplyFlag.EXTENDED_RESYNC), self.schedule_step)
+        return Verifier(self._replica.objects, self._stream, peer, start, options)
 
-    def _start_verifiers(self) -> None:
-        for peer in self._pending.needed:
-            if peer.node in self._unverified and peer.state == PeerState.IN_SYNC and peer.join is None:
-                send = partial(self._stream.send_to_receiver, peer)
-                peer.join = Verifier(self._replica.objects, send, self._stream.located, self.id_generator.max_id())
-
-    def _finish_verification(self, peer: Peer, verifier: Verifier) -> None:
+    def _on_verification_result(self, peer: Peer, verifier: Verifier) -> None:
         """Report the result of a verification. A replica that differs is dropped once the mismatches are logged."""
-        peer.join = None
-        self._unverified.discard(peer.node)
-        verifier.close()
-        if not verifier.mismatches:
-            return self._on_event(
-                ReplicaEvent(
-                    msg(
-                        "directory_replica.verified",
-                        "{en_replica} {node} {en_phrase}",
-                        en_replica=compat.REPLICA_ON,
-                        node=peer.node,
-                        en_phrase=compat.REPLICA_SAME,
-                    ),
-                    peer.node,
-                    SAME,
-                )
-            )
-        self._record_verification_mismatches(peer, verifier)
-        self.checkpoints.dirty = True
-        count = len(verifier.mismatches)
-        drop = partial(
-            self._drop_out_of_sync_replica,
-            peer,
-            msg(
-                "directory_replica.mismatches",
-                "{en_phrase} in {count} place{en_s}",
-                en_phrase=MISMATCH_REASON,
-                count=count,
-                en_s="s" if count > 1 else "",
-            )
-            + msg(
-                "directory_replica.mismatched_files",
-                " ({names}); either node may have the damaged version, so check both: that of {primary} stays in use, "
-                "and that of {node} is quarantined",
-                names=", ".join(escape_to_one_line(p[-120:].decode(errors="replace")) for p in sorted(verifier.paths)),
-                primary=self._replica.node,
-                node=peer.node,
-            ),
-        )
-        return self._replica.log.add(tuple(verifier.mismatches), drop)
+        if verifier.read_error:
+            text = verification_report.describe_read_error(self._replica.node, *verifier.read_error)
+            self._on_event(ReplicaEvent(text, peer.node, DIFFERENT))
+        if verifier.mismatches:
+            # A replica that runs an earlier release does not record them itself.
+            self._mismatches.setdefault(peer.node, {}).update(verifier.mismatches)
+            self.checkpoints.dirty = True
+            reason = verification_report.describe_mismatches(verifier, self._replica.node, peer.node)
+            self._replica.log.add(tuple(verifier.mismatches), partial(self._drop_out_of_sync_replica, peer, reason))
+        elif not verifier.read_error:
+            self._on_event(ReplicaEvent(verification_report.describe_identical(peer.node), peer.node, SAME))
 
     def checkpoint(self, resynced: Peer | None = None) -> bytes:
         """Start a checkpoint at the current stream position on all required replicas, and return its name."""
@@ -578,7 +527,6 @@ class ReplicaSet:
         """Send the current in-sync set to the replicas, and update their states to match it."""
         self._disconnect_departing_replicas()
         record = self._in_sync_set.record
-        self._unverified.intersection_update(self._in_sync_set.needed())
         for node in record.members:
             self._last_contact.setdefault(node, self.now)
         for peer in list(self.peers.values()):
@@ -589,9 +537,6 @@ class ReplicaSet:
             if peer.state == PeerState.WAITING:
                 self._start_replication_to(peer)
             elif peer.state == PeerState.IN_SYNC and not is_member:
-                if peer.join is not None:
-                    peer.join.close()
-                    peer.join = None
                 peer.state = PeerState.READY  # it reconnected while being dropped, and is still identical
             elif peer.state == PeerState.READY and is_member:
                 if peer.join is not None:

@@ -84,6 +84,7 @@ _KINDS: Final[Mapping[int, type]] = {
     65: messages.PartsReply,
     66: messages.ReadAheadDone,
     67: messages.EntriesReply,
+    70: messages.VerificationState,
 }
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
@@ -28,6 +27,7 @@ from hasys.directories.storage.incarnation import IncarnationTracker, birth_time
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.spool_file import SpoolFile
+from hasys.directories.storage.verification_file import VerificationFile
 from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -182,6 +182,7 @@ class OpenReplica:
             self._new_layout: layout.Layout | None = None
             """A layout that is stored once the log covers its differences from the stored one."""
             stored_layout = layout.read_layout(self._layout_file)
+            self.verification_file = VerificationFile(self._metadata_fd, loop)
             self.write_tracker = sole_writer_tracking.WriteTracker(
                 run_dir, settings.group, directories, self._roots, undo
             )
@@ -384,20 +385,6 @@ class OpenReplica:
         by_device = {os.fstat(fd).st_dev: fd for fd in self._roots.values()}
         metadata_dirs = (os.open(METADATA_DIR, os.O_RDONLY | os.O_DIRECTORY, dir_fd=fd) for fd in by_device.values())
         return [DiskStallDetector(metadata_dir) for metadata_dir in metadata_dirs]
-
-    def seconds_since_verification(self) -> float:
-        """Return the seconds since the replica was last verified. The first call starts the count and returns 0."""
-        try:
-            return max(0.0, time.time() - os.stat("compared", dir_fd=self._metadata_fd).st_mtime)
-        except FileNotFoundError:
-            self.record_verification()
-            return 0.0
-
-    def record_verification(self) -> None:
-        """Record the time of a verification on disk, because a group may move more often than it is verified."""
-        with suppress(OSError):  # Without a free inode, the count begins again at the next start.
-            os.close(os.open("compared", os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=self._metadata_fd))
-            os.utime("compared", dir_fd=self._metadata_fd)
 
     def mark_possibly_modified(self) -> None:
         """Force a new incarnation and a full comparison, because other programs may have written to the replica."""

@@ -29,6 +29,7 @@ from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dia
 from hasys.directories.worker.replicated_id_file import ReplicatedIdFile
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, estimate_tree_size
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
+from hasys.directories.worker.verification_schedule import VerificationSchedule
 from hasys.model.coded_messages import concat, msg
 from hasys.model.in_sync_set import RESYNCING, CopySet
 from hasys.model.message_codes import SAME
@@ -105,8 +106,7 @@ class PrimaryRole:
         self._work_scheduled = False
         self._last_change = 0, 0.0
         """The number of changes that the application has made, and the time at which that number last changed."""
-        self._verified_at = time.monotonic() - opened.seconds_since_verification()
-        """The time of the last verification or, before the first one, the start of its interval."""
+        self._verifications = VerificationSchedule(self._primary, opened.verification_file, self._measure_size)
         self._membership_since: dict[str, tuple[bool, float]] = {}
         self._connection_errors: dict[str, str] = {}
         self._progress: dict[str, ResyncProgress] = {}
@@ -188,6 +188,7 @@ class PrimaryRole:
         self._handover_node = handover_node
         if self.role == Role.WRITING:
             self.role = Role.ENDING
+            self._verifications.save()
             self._loop.run_in_thread(
                 partial(_unmount, [directory.path for directory in self.settings.directories]), self._on_unmount_done
             )
@@ -220,8 +221,8 @@ class PrimaryRole:
 
     def start_verification(self) -> None:
         """Start a full comparison with all in-sync replicas."""
-        self._verified_at = time.monotonic()
         self._primary.start_verification()
+        self._verifications.tick(self.settings, time.monotonic())
         self._run_background_step()
 
     def on_failed(self, reason: str) -> None:
@@ -357,10 +358,8 @@ class PrimaryRole:
         self._store_replicated_id()
         self._reconnect_and_adjust_rates()
         self._check_remote_lag()
-        interval = self.settings.compare_every
-        members = [peer for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
-        if interval and members and self.role == Role.WRITING and time.monotonic() - self._verified_at >= interval:
-            self.start_verification()
+        if self.role == Role.WRITING:
+            self._verifications.tick(self.settings, now)
         self._run_background_step()
         self._loop.call_later(TICK_SECONDS, self._tick)
 
@@ -391,7 +390,7 @@ class PrimaryRole:
     # ------------------------------------------------------------ status for the agent
     def _on_replica_event(self, event: ReplicaEvent) -> None:
         if event.verdict == SAME:
-            self._opened.record_verification()
+            self._verifications.on_verified()
         self._agent.send(Event("DirectoryCopies", event.text, replica=event.replica, verdict=event.verdict))
         self._on_state_changed()
 
@@ -440,7 +439,7 @@ class PrimaryRole:
         if is_member and (peer is None or peer.state < PeerState.RESYNCING or self._primary.is_departing(node)):
             return PeerStatus(True, since[1], reason)
         if is_member:
-            return PeerStatus(True, since[1])
+            return PeerStatus(True, since[1], verification=self._verifications.status(node))
         if peer is None or peer.join is None:
             self._progress.pop(node, None)
             return PeerStatus(False, since[1], reason)
@@ -449,7 +448,7 @@ class PrimaryRole:
         if progress is None:
             progress = self._progress[node] = ResyncProgress(now)
             if not peer.common_checkpoint:  # everything is compared
-                self._measure_resync_size(progress)
+                self._measure_size(progress.set_total)
         if peer.common_checkpoint:
             progress.total = TreeSize(resync.counters.bytes_found, resync.counters.files_found + len(resync.plan.work))
         progress.update(resync.counters.bytes_done, resync.counters.files_done, now)
@@ -462,12 +461,8 @@ class PrimaryRole:
             False, since[1], activity, remaining.size, remaining.files, rate, stalled, True, progress.seconds_left()
         )
 
-    def _measure_resync_size(self, progress: ResyncProgress) -> None:
+    def _measure_size(self, on_measured: Callable[[TreeSize], None]) -> None:
         roots = [disk.tree.root.file for disk in self._opened.disks.values()]
-
-        def on_measured(total: TreeSize) -> None:
-            progress.total = total
-
         self._loop.run_in_thread(lambda: estimate_tree_size([f"/proc/self/fd/{root}/." for root in roots]), on_measured)
 
 

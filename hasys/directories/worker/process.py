@@ -367,9 +367,7 @@ class Worker:
 
         Only then may the watermark, the time up to which changes count as made by hasys, pass that change.
         """
-        resume = partial(
-            self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._open_spool(opened)
-        )
+        resume = partial(self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._open_spool(opened))
         self._finding = result.finding
         # After a group was deleted, its files are meant to be ordinary ones.
         if result.finding is not None and not opened.metadata_file.metadata.released:
@@ -401,6 +399,7 @@ class Worker:
         background = ReceiverBackground(self._loop, opened.disks.values())
         self._receiver.prefetch_located, self._receiver.release_located = background.prefetch, background.release
         self._receiver.on_backup = self._on_resync_backup_created
+        self._receiver.on_verification_state = opened.verification_file.store
         self._receiver.on_divergence = self._report_divergence
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
         for name, disk in opened.disks.items():

@@ -42,6 +42,10 @@ class ResyncProgress:
         """The recent rate in bytes per second."""
         return self._bytes.rate
 
+    def set_total(self, total: TreeSize) -> None:
+        """Set the total amount of work, once it has been measured."""
+        self.total = total
+
     def update(self, size: int, files: int, now: float) -> None:
         """Record the total bytes and files that have been completed so far."""
         self._done = size, files

@@ -65,7 +65,10 @@ async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatc
     reports = []
     reporter = SimpleNamespace(set_replica_status=lambda ref, status, since: reports.append(status.state))
     supervisor = WorkerSupervisor(
-        SimpleNamespace(local=SimpleNamespace(can_take_over=False, **DIRECTORIES), reporter=reporter), "shop"
+        SimpleNamespace(
+            local=SimpleNamespace(can_take_over=False, **DIRECTORIES), reporter=reporter, cache=SimpleNamespace(level=1)
+        ),
+        "shop",
     )
     monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory()])
 
@@ -146,7 +149,7 @@ async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_
     async with anyio.create_task_group() as tasks:
         context = SimpleNamespace(
             local=SimpleNamespace(can_take_over=True, node="n2", **DIRECTORIES),
-            cache=SimpleNamespace(groups={"shop": group}),
+            cache=SimpleNamespace(groups={"shop": group}, level=1),
             reporter=SimpleNamespace(set_replica_status=lambda *report: reports.append(str(report))),
             tasks=tasks,
         )

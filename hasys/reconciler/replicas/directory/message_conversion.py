@@ -9,6 +9,7 @@ from pathlib import Path
 from anyio.abc import TaskGroup
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.kinds.replicated_directory import compare_hours_of
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.config import TAKEOVER_POLICIES
 from hasys.conversion.records import in_sync_set_message, replica_metadata_message
@@ -123,6 +124,7 @@ def build_worker_settings(
     remote = find_async_nodes(local.node, cache, name)
     intervals = [verify_interval(item.spec) for item in directories]
     limits = [parse_rate(item.spec.join_limit) for item in directories if item.spec.join_limit]
+    read_limits = [parse_rate(item.spec.compare_limit) for item in directories if item.spec.compare_limit]
     return Settings(
         identity=f"{local.cluster}/{name}",
         group=name,
@@ -151,6 +153,8 @@ def build_worker_settings(
         departing=tuple(node for node in find_departing_nodes(cache, local.node) if node not in remote),
         join_limit=min(limits, default=0),
         compare_every=min(filter(None, intervals), default=0.0),
+        compare_limit=min(read_limits, default=0),
+        compare_hours=tuple(compare_hours_of(item.spec) for item in directories if item.spec.HasField("compare_hours")),
         announces_exclusions=cache.level >= cluster_level.ROUTINE_OPERATIONS,
         write_back=tuple(
             item.metadata.name for item in directories if _uses_write_back(item.spec, cache.resources(name).values())
@@ -245,12 +249,17 @@ def to_store_request(
 
 
 def to_replica_status(
-    state: State | None, error: str, has_files: bool, owners: Mapping[str, str], now: float
+    state: State | None,
+    error: str,
+    has_files: bool,
+    owners: Mapping[str, str],
+    now: float,
+    level: int = cluster_level.BASE_LEVEL,
 ) -> pb.CopyStatus:
     """Return the status of this node's replica for the store.
 
     ``has_files`` says whether the directories contain files, ``owners`` holds the names of their owners, and ``now`` is
-    a Unix timestamp.
+    a Unix timestamp. The status has no field that needs more than the cluster level ``level``.
     """
     if state is None or not state.life:
         reason = error or msg("agent_directory.worker_not_running", "the directory worker is not running")
@@ -264,7 +273,7 @@ def to_replica_status(
         notes=replica_metadata_message(metadata) if metadata is not None else None,
         files=has_files and metadata is None,
         owners=owners,
-        others={node: _to_peer_status(peer, now) for node, peer in state.nodes.items()},
+        others={node: _to_peer_status(peer, now, level) for node, peer in state.nodes.items()},
         listed=state.listed,
     )
     status = pb.CopyStatus(state=_STATE_BY_ROLE.get(Role(state.role), "Broken"), directory=replica)
@@ -338,7 +347,7 @@ def to_monitor_status(state: State | None, error: str, members: Mapping[str, str
     return DatabaseStatus(DatabaseState.IN_SYNC if members.get(node) == state.life else DatabaseState.COPYING, error)
 
 
-def _to_peer_status(peer: PeerStatus, now: float) -> pb.OtherCopy:
+def _to_peer_status(peer: PeerStatus, now: float, level: int) -> pb.OtherCopy:
     message = pb.OtherCopy(
         in_step=peer.in_step,
         bytes_left=peer.bytes_left,
@@ -350,6 +359,17 @@ def _to_peer_status(peer: PeerStatus, now: float) -> pb.OtherCopy:
         current=peer.current,
     )
     set_reported_prose(message, why=peer.why)
+    if (verification := peer.verification) is not None and level >= cluster_level.LARGE_DATA:
+        message.verification.CopyFrom(
+            pb.Verification(
+                bytes_done=verification.bytes_done,
+                files_done=verification.files_done,
+                bytes_total=verification.bytes_total,
+                paused=verification.paused,
+                rate=float(f"{verification.rate:.3g}"),
+                seconds_left=float(f"{verification.seconds_left:.2g}"),
+            )
+        )
     if peer.until:
         message.until.CopyFrom(_to_timestamp(peer.until))
     if peer.since:
@@ -375,6 +395,9 @@ def _without_metrics(status: pb.CopyStatus) -> pb.CopyStatus:
     for name in copy.directory.others:
         for field in ("bytes_left", "files_left", "rate", "still_since", "seconds_left", "until", "current"):
             copy.directory.others[name].ClearField(field)
+        if copy.directory.others[name].HasField("verification"):
+            verification = copy.directory.others[name].verification
+            verification.CopyFrom(pb.Verification(paused=verification.paused))
     return copy
 
 

@@ -800,7 +800,7 @@ class WorkerSupervisor:
         if (self.state is None or not self.state.life) and not self.error:
             return  # A new worker is starting, and the replica has not changed.
         status = message_conversion.to_replica_status(
-            self.state, self.error, self._has_files, self._owners, time.time()
+            self.state, self.error, self._has_files, self._owners, time.time(), self._context.cache.level
         )
         reported_at, last_status = self._last_report
         now = anyio.current_time()

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.protocol.replica_set import MISMATCH_REASON
+from hasys.directories.protocol.verification_report import MISMATCH_REASON
 from hasys.model import compat
 from tests.support.directories.environment import Environment, create_environment, snapshot_tree, wait_until
 from tests.support.messages import has_message

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.protocol.replica_set import MISMATCH_REASON
+from hasys.directories.protocol.verification_report import MISMATCH_REASON
 from hasys.directories.storage import standby_read_only_mount
 from tests.support.directories.environment import Node, create_environment, wait_until
 from tests.support.messages import has_message
