@@ -20,6 +20,10 @@ class ScriptedTwoSiteWorld(ScriptedWorld, TwoSiteWorld):
         self.create("f")
         self.write("f", "first")
         self.wait_for_remote("first")
+        deadline = self.clock.now + 30
+        while not self.was_consistent:  # The file can arrive with the first sync, before any batch.
+            assert self.clock.now < deadline
+            self.run(0.5)
 
     def wait_for_remote(self, text: str) -> None:
         """Run until the remote replica has ``text`` in the file."""

@@ -88,6 +88,9 @@ class VirtualRoot:
             return next((entry for entry in self.entries(ROOT) if entry.name == name), None)
         return self._store_with_entry(directory, name).entry(directory, name)
 
+    def inode_number(self, directory: ObjectId, name: bytes) -> int:
+        return self._store_with_entry(directory, name).inode_number(directory, name)
+
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         if directory == STAGING:
             return [name for disk in self._disks for name in disk.list_names(STAGING, directories_only)]

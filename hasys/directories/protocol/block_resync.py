@@ -13,16 +13,31 @@ from hashlib import blake2b
 
 from hasys.directories.protocol.change_map import page_bytes, page_ranges
 from hasys.directories.protocol.changes import ObjectId, Written
-from hasys.directories.protocol.messages import CompareBlock, CompareParts, CompareReply, PartsReply, ToReceiver
+from hasys.directories.protocol.messages import (
+    CompareBlock,
+    CompareParts,
+    CompareReply,
+    FileProgress,
+    PartsReply,
+    ToReceiver,
+)
 from hasys.directories.protocol.object_diff import capability_restore_changes
 from hasys.directories.protocol.read_ahead import PendingRead, ReadAhead
-from hasys.directories.protocol.resync_queue import FileTransfer, ResyncCounters, extent_bytes, extent_ranges
+from hasys.directories.protocol.resync_queue import (
+    ALL_EXTENTS,
+    FileTransfer,
+    ResyncCounters,
+    extent_bytes,
+    extent_ranges,
+)
 from hasys.directories.protocol.sparse import split_at_holes
-from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, RESYNC_PAGE_BYTES, ObjectStore
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, EXTENT_BYTES, RESYNC_PAGE_BYTES, ObjectStore
 
 PARTS_PER_DIVISION = 16
 """A range that differs is divided into this many parts. Two divisions lead from a block to its pages."""
 BLOCKS_PER_LAYOUT_READ = 64
+BLOCKS_PER_REPORT = 64
+"""A full resync can resume inside a file at multiples of this many blocks."""
 _DIGEST_BYTES = 16
 
 
@@ -83,6 +98,21 @@ class BlockResync:
         file = self._active[id] = FileTransfer(id, parts[::-1], is_new, hard_linked, batches, page_bytes(pages))
         self._queue.append(file)
 
+    def report_progress_of(self, id: ObjectId) -> None:
+        """Keep the other replica informed about a file that was just added with all extents that may differ."""
+        file = self._active[id]
+        file.unreported_blocks = 0
+        self._send(FileProgress(id, 0, file.is_new))
+
+    def _report_progress(self, file: FileTransfer) -> int | None:
+        """Report how far a file is done, once its outstanding operations have ended, which they do in any order."""
+        if file.outstanding > 1:
+            return None
+        file.unreported_blocks = 0
+        if extents := min(file.ranges, default=(0,))[0] // EXTENT_BYTES:
+            self._send(FileProgress(file.id, extents, file.is_new))
+        return 1
+
     def step(self, may_request: bool, window: int) -> int | None:
         """Do a small amount of work, with at most ``window`` reads in progress.
 
@@ -94,6 +124,8 @@ class BlockResync:
         elif self._reads and may_request and not self._reads[0][0].remaining:
             _, file, operation = self._reads.popleft()
             sent = operation()
+        elif self._queue and (self._queue[0].unreported_blocks or 0) >= BLOCKS_PER_REPORT:
+            return self._report_progress(self._queue[0])
         elif self._queue and len(self._reads) < window and not (self._layout_read and self._layout_read.remaining):
             self._start_next_read(self._queue[0])
             return 1
@@ -123,6 +155,8 @@ class BlockResync:
 
     def _start_next_block(self, file: FileTransfer) -> None:
         start, end, sparse = file.ranges.pop()
+        if file.unreported_blocks is not None:
+            file.unreported_blocks += 1
         data_start = min(self._objects.seek_data(file.id, start), end) if sparse else start
         is_hole = data_start - start >= BLOCK_BYTES or data_start == end
         stop = data_start if is_hole else min(start + BLOCK_BYTES, end)
@@ -200,6 +234,8 @@ class BlockResync:
             if file.written:
                 for change in capability_restore_changes(self._objects.get_state(file.id)):
                     self._send(change)
+            if file.unreported_blocks is not None:
+                self._send(FileProgress(file.id, ALL_EXTENTS, file.is_new))
             del self._active[file.id]
             self._on_file_done(file)
 

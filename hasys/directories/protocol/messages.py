@@ -158,6 +158,24 @@ class StartResync:
     """Whether the replica is on another timeline, and must back up everything that would be overwritten."""
 
 
+@dataclass(frozen=True, slots=True)
+class ResyncBase:
+    """The base of the journal for the full resync that starts next. The records since then follow ``StartResync``."""
+
+    checkpoint: Checkpoint
+
+
+@dataclass(frozen=True, slots=True)
+class FileProgress:
+    """The leading extents of a file have been sent or found equal, in a full resync."""
+
+    id: ObjectId
+    extents: int
+    """Their number: 0 when the transfer starts, and ``ALL_EXTENTS`` when it ends."""
+    is_new: bool
+    """Whether the transfer skips zeros, because it takes the receiver's file to be empty."""
+
+
 class ListingStep(IntEnum):
     """What the receiver does with a directory listing."""
 
@@ -367,6 +385,8 @@ class ReplyFlag(IntFlag):
     """The replica is on the primary's timeline, and its last primary was on the same node."""
     STORES_VERIFICATION = 4
     """The receiver understands ``VerificationState``."""
+    KEEPS_JOURNAL = 8
+    """The receiver understands ``ResyncBase`` and ``FileProgress``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -429,6 +449,15 @@ class ListingReply:
     """The missing names. In the ``CLEAR`` step, only those whose objects are not in the staging directory either."""
     different: tuple[bytes, ...]
     """The names that have another digest, or that are extra."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemainingExtents:
+    """Only these extents of a file may differ after an interrupted attempt. It precedes ``ListingReply``."""
+
+    id: ObjectId
+    extents: tuple[tuple[int, int], ...]
+    """The first extent and the count of each range."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -496,7 +525,7 @@ class ReplicaFailed:
 
 
 ReadAheadRequest: TypeAlias = ReadDataAhead | ReadEntriesAhead | ListAhead
-ResyncReply: TypeAlias = ListingReply | CompareReply | PartsReply | EntriesReply | ReadAheadDone
+ResyncReply: TypeAlias = RemainingExtents | ListingReply | CompareReply | PartsReply | EntriesReply | ReadAheadDone
 ToReceiver: TypeAlias = (
     Change
     | Hello
@@ -510,6 +539,8 @@ ToReceiver: TypeAlias = (
     | MergeSegment
     | SetChanged
     | StartResync
+    | ResyncBase
+    | FileProgress
     | Listing
     | PutObject
     | CompareBlock

@@ -10,6 +10,7 @@ from hasys.directories.protocol.changes import STAGING
 from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.messages import Located, ReplicaFailed, ToReceiver, VerificationState
 from hasys.directories.protocol.receiver_session import ReceiverSession
+from hasys.directories.protocol.resync_journal import ResyncJournal
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError
 from hasys.model.coded_messages import msg
@@ -44,6 +45,7 @@ class Receiver:
         """Called with the progress of the primary's verifications."""
         self.replicated_id = b""
         """The ID after which the objects of this node's last primary may have reached no other replica, if any."""
+        self.journal = ResyncJournal(replica, self.on_failed)
         self._on_ended = on_ended
         self._session: ReceiverSession | None = None
         self._pending_session: ReceiverSession | None = None
@@ -109,6 +111,7 @@ class Receiver:
     def stop(self, reason: str) -> None:
         """Stop following any primary, because this node is about to become the primary or the worker is exiting."""
         self.stop_reason = reason
+        self.journal.stop_recording()
         for session in (self._session, self._pending_session):
             if session is not None:
                 session.close(reason)

@@ -19,7 +19,13 @@ from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.block_resync import differing_parts
 from hasys.directories.protocol.changes import Allocated, AttributesChanged, Change, Created, Written
 from hasys.directories.protocol.entry_filter import compare_entries
-from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord, LocalReplica, PeerConnection
+from hasys.directories.protocol.environment_interfaces import (
+    Callback,
+    Checkpoint,
+    IntentRecord,
+    LocalReplica,
+    PeerConnection,
+)
 from hasys.directories.protocol.failed_change_dirty_records import affected_records, extent_record
 from hasys.directories.protocol.messages import (
     AbsentNames,
@@ -35,6 +41,7 @@ from hasys.directories.protocol.messages import (
     CompareParts,
     CompareReply,
     ExclusionsInUse,
+    FileProgress,
     Flush,
     Flushed,
     Forgotten,
@@ -57,6 +64,7 @@ from hasys.directories.protocol.messages import (
     ReadDataAhead,
     ReadEntriesAhead,
     ReplyFlag,
+    ResyncBase,
     SegmentsDurable,
     SetChanged,
     SetStored,
@@ -72,9 +80,16 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.name_snapshots import NameSnapshots
 from hasys.directories.protocol.provisional_records import DeferredRecords
+from hasys.directories.protocol.resync_journal import ResyncJournal
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, BACKED_UP_REASON
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
-from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
+from hasys.directories.protocol.storage_interfaces import (
+    BLOCK_BYTES,
+    RESYNC_PAGE_BYTES,
+    ApplyError,
+    IdMismatchError,
+    NoSpaceError,
+)
 from hasys.directories.protocol.wire import pack
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
@@ -95,6 +110,7 @@ class SessionOwner(Protocol):
     replicated_id: bytes
     prefetch_located: Callable[[Located, Callback], bool]
     release_located: Callable[[LocatedObjects], None]
+    journal: ResyncJournal
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
     on_verification_state: Callable[[VerificationState], None]
@@ -127,6 +143,8 @@ class ReceiverSession:
         self._deferred = DeferredRecords(owner.replica)
         self._resync: ResyncReceiver | None = None
         """The resync in progress, if any."""
+        self._journal = owner.journal
+        self._journal_base: Checkpoint | None = None
         self._helper: ResyncReceiver | None = None
         self._snapshots = NameSnapshots(self._objects)
         self._open = True
@@ -229,6 +247,7 @@ class ReceiverSession:
         if self._open:
             self._open = False
             self._queue.clear()
+            self._journal.save()
             self._deferred.settle()
             if self._resync is None and not (self._async_receiver and self._async_receiver.is_applying):
                 self._owner.release_located(self.located)
@@ -273,7 +292,10 @@ class ReceiverSession:
     def _report_failure(self, number: int, records: tuple[IntentRecord, ...], error: ApplyError) -> None:
         """Send ``ApplyFailed``. Outside a resync, also close the connection."""
         self._failure_count += 1
+        self._journal.on_failure(records)
         if isinstance(error, NoSpaceError):
+            if self._journal.is_recording:
+                self._journal.discard()  # A log that cannot grow would fail the replica.
             self._no_space_error = str(error)
         self.send(ApplyFailed(records, self._no_space_error or str(error)), number)
         if self._resync is None:
@@ -292,6 +314,10 @@ class ReceiverSession:
     def _spool_message(self, message: ToReceiver) -> None:
         """Spool one message of a batch, and close the connection if the spool is full."""
         assert self._async_receiver is not None
+        if isinstance(message, CommitBatch) and self._journal.exists:
+            self._journal.end()
+            self._replica.log.add((), self._pause_until_callback(partial(self._spool_message, message)))
+            return
         if isinstance(message, CommitBatch):
             stored = self._async_receiver.commit(
                 message, self._pause_until_callback(partial(self._send_checkpoint_durable, message.checkpoint.name))
@@ -320,6 +346,11 @@ class ReceiverSession:
         match message:
             case Ping():
                 self.send(Alive())
+                self._journal.on_ping()
+            case ResyncBase(checkpoint):
+                self._journal_base = checkpoint
+            case FileProgress():
+                self._journal.on_progress(message)
             case Located(id, parent, name):
                 if resync is not None:
                     resync.locate(id, parent, name)
@@ -332,6 +363,7 @@ class ReceiverSession:
             case IntentRecords(records):
                 if resync is not None:
                     resync.suspects.add(records)
+                    self._journal.on_records(records)
                 if resync is not None or not self._deferred.defer(records):
                     log.add(records, self._pause_until_callback())
             case Flush(id, data_only):
@@ -362,6 +394,7 @@ class ReceiverSession:
                 self._resync = None
                 self.send(BatchProgress(name, count, self._replica.metadata_store.metadata.until))
             case OpenSegment(checkpoint):
+                self._journal.stop_recording()
                 log.open(checkpoint)
             case SegmentsDurable(names):
                 for name in names:
@@ -375,11 +408,8 @@ class ReceiverSession:
                 log.add(adoptions, self._pause_until_callback(partial(self._handle_control, number, message)))
             case Listing(step=step) | PartialListing(step=step) if resync is not None or step == ListingStep.VERIFY:
                 self._on_directory_listing(number, resync or self._get_or_create_resync_receiver(), message)
-            case PutObject(parent, _, state):
-                put = partial((resync or self._get_or_create_resync_receiver()).apply_object_state_and_name, message)
-                self._apply_or_report_failure(
-                    number, (IntentRecord(parent), IntentRecord(state.id, extent_count=ALL_EXTENTS)), put
-                )
+            case PutObject():
+                self._on_put_object(number, message)
             case CompareBlock():
                 self._on_compare_block(number, message)
             case CompareEntries():
@@ -389,6 +419,15 @@ class ReceiverSession:
             case ReadDataAhead() | ReadEntriesAhead() | ListAhead():
                 on_done = partial(self.send, ReadAheadDone(message.number))
                 read_ahead.serve_request(self._objects, self._snapshots, message, on_done)
+
+    def _on_put_object(self, number: int, message: PutObject) -> None:
+        put = partial((self._resync or self._get_or_create_resync_receiver()).apply_object_state_and_name, message)
+        affected = IntentRecord(message.parent), IntentRecord(message.state.id, extent_count=ALL_EXTENTS)
+        apply = partial(self._apply_or_report_failure, number, affected, put)
+        if records := self._journal.records_before_put(message):
+            self._replica.log.add(records, self._pause_until_callback(apply))
+        else:
+            apply()
 
     def _get_or_create_resync_receiver(self) -> ResyncReceiver:
         """Return a :class:`ResyncReceiver` for use outside a resync, creating it on first use.
@@ -435,28 +474,34 @@ class ReceiverSession:
         changes = tuple(log.records_since(common)) if common else ()
         if (changes or not common) and metadata.has_continued_without(self._replica.node, hello.in_sync_set.writer):
             self._diverged_from = hello.in_sync_set.writer
-        for records in chunk_records(changes):
+        for records in chunk_records(changes if common else self._journal.announcement()):
             self.send(records)
-        flags, primary = ReplyFlag.EXTENDED_RESYNC | ReplyFlag.STORES_VERIFICATION, hello.in_sync_set
+        flags, primary = (
+            ReplyFlag.EXTENDED_RESYNC | ReplyFlag.STORES_VERIFICATION | ReplyFlag.KEEPS_JOURNAL,
+            hello.in_sync_set,
+        )
         if (metadata.copies.writer, metadata.line) == (primary.writer, primary.line):
             flags |= ReplyFlag.SAME_PRIMARY
         self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common), flags)
 
     def _start_resync(self, message: StartResync) -> None:
         """Start a resync. The replica is marked as inconsistent before any file changes."""
-        metadata_store, log = self._replica.metadata_store, self._replica.log
+        metadata_store, journal = self._replica.metadata_store, self._journal
         preserve_all, timeline = self._decide_if_resync_preserves_all(message)
         if self._diverged_from:
             self._owner.on_divergence(self._diverged_from)
-        self._resync = ResyncReceiver(self._objects, self.located, preserve_all, self._owner.replicated_id)
+        journal.keep_valid_part(self._primary_timeline, self._journal_base)
+        created = journal.created if message.full else None
+        self._resync = ResyncReceiver(self._objects, self.located, preserve_all, self._owner.replicated_id, created)
         on_stored = self._pause_until_callback()
         metadata = replace(metadata_store.metadata, joining=True, line=timeline)
         self._resync.suspects.added_empty = metadata.added_empty
         if preserve_all or message.full:
             metadata = replace(metadata, former_line="")
         if message.full:
-            log.clear(partial(metadata_store.write, metadata, on_stored))
+            journal.replace_log(partial(metadata_store.write, metadata, on_stored))
         else:
+            journal.end()
             metadata_store.write(metadata, on_stored)
 
     def _decide_if_resync_preserves_all(self, message: StartResync) -> tuple[bool, str]:
@@ -486,6 +531,9 @@ class ReceiverSession:
             self._no_space_error = ""
         try:
             reply = resync.handle_listing(message, self._local_names(request))
+            if message.step == ListingStep.FILL:
+                for remaining in self._journal.remaining_extents(message, reply.missing):
+                    self.send(remaining)
             if message.step == ListingStep.VERIFY:
                 self._verifying = True
                 differences = verification_mismatches.build_listing_mismatch_records(self._objects, message, reply)
@@ -523,6 +571,11 @@ class ReceiverSession:
             else:
                 same = self._objects.seek_data(id, offset) >= offset + size
                 same = same or (size <= BLOCK_BYTES and not self._objects.read(id, offset, size).lstrip(b"\0"))
+            is_journaled = self._resync is not None and self._journal_base is not None
+            if not same and is_journaled and self._objects.seek_data(id, offset) >= offset + size:
+                # An interrupted transfer has not reached this block, so a search for the differing pages is wasted.
+                self.send(PartsReply(id, RESYNC_PAGE_BYTES, ((offset, offset + size),)))
+                return
             # A longer range is a hole on the primary, which goes on to compare it block by block.
             if not same and self._verifying and self._resync is None and size <= BLOCK_BYTES:
                 differences = (verification_mismatches.build_mismatch_record(self._objects, id),)
@@ -564,6 +617,7 @@ class ReceiverSession:
             self._resync = None
         self._deferred.settle()
         self._snapshots.expire()
+        self._journal.stop_recording()
         self._replica.log.open(message.checkpoint)
         if self._mismatches:  # a resync reads only the segments since the newest checkpoint
             self._replica.log.add(tuple(self._mismatches), lambda: None)
@@ -577,6 +631,7 @@ class ReceiverSession:
         if message.resync_failures < 0:
             return self._mark_checkpoint_durable(message.checkpoint.name)
         metadata = self._replica.metadata_store.metadata
+        self._journal.end()
         consistent = replace(metadata, joining=False, line=metadata.copies.line, until=0, clock="")
         return self._replica.metadata_store.write(
             consistent, partial(self._mark_checkpoint_durable, message.checkpoint.name)

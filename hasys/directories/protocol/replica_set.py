@@ -22,6 +22,7 @@ from hasys.directories.protocol.environment_interfaces import Checkpoint, Intent
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.pending_writes import PendingWrites
+from hasys.directories.protocol.resync_bases import ResyncBases
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 from hasys.directories.protocol.resync_sender import ResyncOptions, ResyncSender
 from hasys.directories.protocol.verification import Verifier
@@ -120,6 +121,7 @@ class ReplicaSet:
         self._settle_log = settle_log
         self._last_contact: dict[str, float] = {}
         """The time since which each node has been unreachable."""
+        self._bases = ResyncBases(replica.log, self.local_records_since, self.start_batch_checkpoint)
         self._backoff = ResyncBackoff(limits.initial_backoff)
         self._unfinished_resyncs: dict[str, KnownChanges] = {}
         self._drop_reasons: dict[str, str] = {}
@@ -260,6 +262,7 @@ class ReplicaSet:
             case messages.CheckpointDurable(name):
                 if peer.async_sender is not None:
                     peer.async_sender.on_checkpoint_durable(name)
+                self._bases.names.pop(peer.node, None)
                 self.checkpoints.on_durable(peer.node, name)
                 if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
                     peer.state = PeerState.READY
@@ -342,7 +345,9 @@ class ReplicaSet:
             peer.state, peer.required_from, peer.done = PeerState.IN_SYNC, self._stream.number + 1, self._stream.number
         elif (peer.identical and peer.async_sender is None) or peer.node not in self._in_sync_set.needed():
             common, records = self._differences(peer)
-            self._stream.send_to_receiver(peer, messages.StartResync(common is None, peer.timeline != record.line))
+            start = messages.StartResync(common is None, peer.timeline != record.line)
+            for message in self._bases.start_messages(peer, start):
+                self._stream.send_to_receiver(peer, message)
             send, located = partial(self._stream.send_to_receiver, peer), self._stream.located
             foreign = (common is None and not peer.timeline) or unlogged_changes.NOTICE in records
             options = self._resync_options(peer, common, records)
@@ -364,7 +369,9 @@ class ReplicaSet:
         options = ResyncOptions(bool(peer.flags & messages.ReplyFlag.EXTENDED_RESYNC), self.schedule_step)
         interrupted = self._unfinished_resyncs.pop(peer.node, None)
         has_failed = self._drop_reasons.get(peer.node, SLOW_DISK_REASON) != SLOW_DISK_REASON
-        if common is None or not options.is_extended or has_failed or self._mismatches or peer.async_sender:
+        if common is None:
+            return replace(options, is_journaled=bool(peer.flags & messages.ReplyFlag.KEEPS_JOURNAL))
+        if not options.is_extended or has_failed or self._mismatches or peer.async_sender:
             return options
         remote = RemoteHistory(
             peer.records, bool(peer.flags & messages.ReplyFlag.SAME_PRIMARY), peer.inconsistent, interrupted
@@ -486,12 +493,12 @@ class ReplicaSet:
     # ---- checkpoints of asynchronous replicas
 
     def _retained_segments(self) -> frozenset[bytes]:
-        """Return the names of the log segments that asynchronous replicas still need.
+        """Return the names of the log segments that asynchronous replicas and full resyncs still need.
 
         Every in-sync replica needs these segments, because any of them can become the next primary and must then resume
         incremental replication.
         """
-        return frozenset(
+        return frozenset(self._bases.names.values()).union(
             checkpoint.name
             for sender in self.async_senders.values()
             for checkpoint in sender.possible_remote_checkpoints()

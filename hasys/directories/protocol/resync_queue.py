@@ -40,6 +40,8 @@ class ResyncCounters:
     bytes_found: int = 0
     """The bytes and the number of the files that have been found to need work so far."""
     files_found: int = 0
+    bytes_skipped: int = 0
+    """The bytes that an interrupted resync had completed. They count as neither found nor done."""
 
     def count_files_needing_work(self, size: int, files: int = 1) -> None:
         """Count files that need work."""
@@ -200,6 +202,8 @@ class FileTransfer:
     """The number of further blocks for which finding the holes needs no access to the disk."""
     outstanding: int = 1
     """The number of reads, comparisons and unsent ranges, plus one until all ranges have been started."""
+    unreported_blocks: int | None = None
+    """The blocks that were started since the last ``FileProgress``, or None if progress is not reported."""
     written: bool = False
     """Whether any of its bytes were sent."""
 

@@ -163,7 +163,12 @@ class ResyncReceiver:
     """Brings a replica from any state to the state that the primary describes."""
 
     def __init__(
-        self, objects: ObjectStore, located: LocatedObjects, preserve_all: bool, replicated_id: ObjectId = b""
+        self,
+        objects: ObjectStore,
+        located: LocatedObjects,
+        preserve_all: bool,
+        replicated_id: ObjectId = b"",
+        replaceable: CompactIdSet | None = None,
     ) -> None:
         """Read the staging directory. With ``preserve_all``, no version of any file on this replica may be lost.
 
@@ -176,7 +181,7 @@ class ResyncReceiver:
         self.suspects = Suspects(objects)
         self._backup_dirs: Sequence[str] = ()
         """The backup directories that this resync last created before its end, to free disk space."""
-        self._replaceable = CompactIdSet()
+        self._replaceable = replaceable or CompactIdSet()
         """The files that need no backup, because this resync created them or has already backed them up."""
         staged = objects.entries(STAGING)
         self._staged = {entry.id: entry.name for entry in staged if not entry.name.startswith(BACKUP_PREFIX)}

@@ -30,6 +30,7 @@ from hasys.directories.protocol.messages import (
     PartialListing,
     PutObject,
     ReadAheadDone,
+    RemainingExtents,
     ResyncReply,
     ToReceiver,
     chunk_records,
@@ -49,6 +50,7 @@ from hasys.directories.protocol.resync_queue import (
     ObjectWork,
     ResyncCounters,
     ResyncPlan,
+    extent_bytes,
 )
 from hasys.directories.protocol.storage_interfaces import (
     SMALL_FILE_BYTES,
@@ -73,6 +75,8 @@ class ResyncOptions:
     """Schedules the next step, after a thread has read what it needs."""
     changes: KnownChanges | None = None
     """The exact changes since the common checkpoint. They require ``is_extended``."""
+    is_journaled: bool = False
+    """Whether the other replica keeps a journal of this full resync."""
 
 
 class ResyncSender:
@@ -124,6 +128,9 @@ class ResyncSender:
         self._next_records: dict[IntentRecord, None] = {}
         options = options or ResyncOptions()
         self._changes = options.changes
+        self._is_journaled = options.is_journaled
+        self._remaining: dict[ObjectId, Sequence[tuple[int, int]]] = {}
+        """What an interrupted full resync has left to do of the files in the current chunks."""
         self._read_ahead = ReadAhead(objects, send, options.is_extended, options.on_ready)
         self._reader = DirectoryReader(self._read_ahead, self._select_names, self._start_filter)
         self._filters: dict[ObjectId, EntryFilter] = {}
@@ -502,7 +509,13 @@ class ResyncSender:
         """Queue the data of a file for comparison, or for sending if the other replica has none of it."""
         if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
             size = self._objects.get_state(entry.id).attributes.size or 0
+            is_journaled = self._is_journaled and extents == [(0, ALL_EXTENTS)]
+            if (remaining := self._remaining.pop(entry.id, None)) and self._first_pass and not is_new:
+                extents = remaining
+                self.counters.bytes_skipped += size - extent_bytes(remaining, size)
             self._blocks.add_file(entry.id, extents, pages or {}, size, is_new and entry.links == 1, entry.links > 1)
+            if is_journaled:
+                self._blocks.report_progress_of(entry.id)
 
     def _on_file_done(self, file: FileTransfer) -> None:
         (self._objects.forget if file.hard_linked else self._locations.release)(file.id)
@@ -511,6 +524,9 @@ class ResyncSender:
 
     def on_reply(self, message: ResyncReply) -> None:
         """Handle the reply to a listing, a comparison or a read."""
+        if isinstance(message, RemainingExtents):
+            self._remaining[message.id] = message.extents
+            return None
         if isinstance(message, ReadAheadDone):
             return self._read_ahead.on_reply(message.number)
         if isinstance(message, EntriesReply):

@@ -128,6 +128,9 @@ class ObjectStore(Protocol):
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
         """Return the entry with this name, or None if there is none."""
 
+    def inode_number(self, directory: ObjectId, name: bytes) -> int:
+        """Return the local inode number of a file. Raises :class:`ApplyError`."""
+
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         """Return the names in a directory, excluding the replica's private files."""
 

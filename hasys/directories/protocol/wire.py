@@ -85,6 +85,9 @@ _KINDS: Final[Mapping[int, type]] = {
     66: messages.ReadAheadDone,
     67: messages.EntriesReply,
     70: messages.VerificationState,
+    71: messages.ResyncBase,
+    72: messages.FileProgress,
+    73: messages.RemainingExtents,
 }
 
 

@@ -136,6 +136,11 @@ class DiskStore:
                 return None
             return self._entry(name, node, stat)
 
+    def inode_number(self, directory: ObjectId, name: bytes) -> int:
+        with self._translating_errors():
+            parent = self.tree.open(self._require_node(directory))
+            return os.stat(validate_entry_name(name), dir_fd=parent, follow_symlinks=False).st_ino
+
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         parent = self._require_node(directory)
         with self._translating_errors():

@@ -451,6 +451,7 @@ class PrimaryRole:
                 self._measure_size(progress.set_total)
         if peer.common_checkpoint:
             progress.total = TreeSize(resync.counters.bytes_found, resync.counters.files_found + len(resync.plan.work))
+        progress.skipped = resync.counters.bytes_skipped
         progress.update(resync.counters.bytes_done, resync.counters.files_done, now)
         remaining, activity = (
             progress.remaining(),

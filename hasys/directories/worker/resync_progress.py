@@ -32,6 +32,8 @@ class ResyncProgress:
         """Start to measure at the monotonic time ``now``, with the bytes and files that were completed earlier."""
         self.total: TreeSize | None = None
         """The total amount of work, or None if it is unknown."""
+        self.skipped = 0
+        """The bytes of the total that need no work, and so must not count towards the rate."""
         self._done = size, files
         self._bytes = ProgressEstimator(now, size)
         self._cost = ProgressEstimator(now, size + FILE_COST_BYTES * files)
@@ -55,6 +57,7 @@ class ResyncProgress:
     def remaining(self) -> TreeSize:
         """Return the remaining work, or zeros if it is unknown."""
         total, (size, files) = self.total, self._done
+        size += self.skipped
         return TreeSize(max(0, total.size - size), max(0, total.files - files)) if total is not None else TreeSize()
 
     def seconds_left(self) -> float:

@@ -99,7 +99,7 @@ class FaultInjector:
         """Restore an old disk image, or install a new disk, provided that no node depends on this replica."""
         primaries = [n.primary for n in self.world.nodes.values() if n.primary is not None]
         needed = node.name in self.world.store.copy_set.members or node.primary is not None
-        if node.disk_image is None or needed or not node.up or any(_depends_on(w, node.name) for w in primaries):
+        if node.disk_image is None or needed or not node.up or any(depends_on(w, node.name) for w in primaries):
             return
         self.world.trace(f"the disk of {node.name} is set back to an old image")
         node.crash()
@@ -139,7 +139,7 @@ class FaultInjector:
         return None
 
 
-def _depends_on(primary: Primary, node: str) -> bool:
+def depends_on(primary: Primary, node: str) -> bool:
     """Return whether the primary needs the replica on ``node`` now or is about to need it."""
     peer = primary.peers.get(node)
     return node in primary.in_sync_set.needed() or (peer is not None and peer.needed)

@@ -300,6 +300,9 @@ class FakeObjectStore:
         number = self._names(directory).get(name)
         return None if number is None else self._entry(name, number)
 
+    def inode_number(self, directory: ObjectId, name: bytes) -> int:
+        return self._names(directory)[name]
+
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         inodes, children = self.disk.tree.inodes, self._names(directory)
         return [name for name, number in children.items() if not directories_only or S_ISDIR(inodes[number].mode)]

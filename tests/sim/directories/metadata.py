@@ -49,6 +49,8 @@ class MetadataContents:
             case "merge" if args[0] in names[1:]:
                 merged = self.segments.pop(names.index(args[0]))
                 self.segments[names.index(args[0]) - 1].records |= merged.records
+            case "merge" if args[0] in names:
+                del self.segments[0]
             case "clear":
                 self.segments.clear()
 
@@ -111,7 +113,7 @@ class FakeMetadataFiles:
 
     def records_since(self, name: bytes) -> Iterable[IntentRecord]:
         segments = self.directory.current.segments
-        start = [segment.checkpoint.name for segment in segments].index(name)
+        start = [*(segment.checkpoint.name for segment in segments), name].index(name)
         return dict.fromkeys(record for segment in segments[start:] for record in segment.records)
 
     def open(self, checkpoint: Checkpoint) -> None:
