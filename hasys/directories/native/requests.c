@@ -14,6 +14,7 @@
 #include <string.h>
 #include <sys/fsuid.h>
 #include <sys/stat.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -21,6 +22,7 @@
 #define REQUESTS_PER_ITERATION 8       /* See hasys/directories/fuse/connection.py. */
 #define EXTENT_BYTES (4 << 20)         /* See hasys/directories/protocol/storage_interfaces.py. */
 #define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID in newer kernel headers. */
+#define MAX_NATIVE_READ (64 << 10)     /* A larger read is mostly copying, which Python repeats if it is short. */
 #define LARGE_WRITE (32 << 10)         /* A larger write is sent in chunks before it is written locally. */
 #define CHUNK_BYTES (60 << 10)         /* With its header, a chunk fills its TLS records. */
 
@@ -317,6 +319,23 @@ static int write_file(Requests *self, const struct fuse_in_header *header, const
     return result;
 }
 
+/* Handle FUSE_READ like FileHandlers.read, if the file is open and the page cache has the whole range. A database that
+   uses O_DIRECT sends one for each page that its own cache lacks. */
+static int read_file(Requests *self, const struct fuse_in_header *header, char *body, size_t body_size)
+{
+    const struct fuse_read_in *in = (const struct fuse_read_in *)body;
+    PyObject *node = find_by_number(self->nodes, header->nodeid);
+    long long fd = node == NULL ? -1 : get_int_attr(node, s_file);
+    if (PyErr_Occurred())
+        return -1;
+    if (fd < 0 || body_size != sizeof *in || in->size > MAX_NATIVE_READ || in->offset > INT64_MAX)
+        return 0;
+    struct iovec data = {body + sizeof *in, in->size};  /* The request stays intact, because Python may need it. */
+    if (preadv2((int)fd, &data, 1, (off_t)in->offset, RWF_NOWAIT) != (ssize_t)in->size)
+        return 0;
+    return write_reply(self->connection, header->unique, 0, data.iov_base, in->size) < 0 ? -1 : HANDLED_AND_SENT;
+}
+
 /* Request an fsync from each required replica, then start the local one. Return 0 if too many files are open at the
    moment. */
 static int fsync_replicas(Requests *self, PyObject *reply, PyObject *id, int file, int data_only)
@@ -476,9 +495,10 @@ static PyObject *requests_ready(PyObject *object, PyObject *events)
             break;
         }
         const struct fuse_in_header *header = (const struct fuse_in_header *)self->buffer;
-        const char *body = self->buffer + sizeof *header;
+        char *body = self->buffer + sizeof *header;
         size_t body_size = (size_t)size - sizeof *header;
         status = header->opcode == FUSE_WRITE ? write_file(self, header, body, body_size)
+               : header->opcode == FUSE_READ ? read_file(self, header, body, body_size)
                : header->opcode == FUSE_FSYNC ? fsync_file(self, header, body, body_size)
                : handle_metadata_request(self, header, body, body_size);
         answered |= status == HANDLED_AND_ANSWERED;

@@ -13,6 +13,7 @@ import ssl
 import struct
 import time
 from collections.abc import Iterator
+from itertools import product
 from math import inf
 from pathlib import Path
 from types import SimpleNamespace
@@ -34,6 +35,7 @@ from hasys.directories.fuse.protocol import (
     IN_HEADER,
     MAX_IO_BYTES,
     OUT_HEADER,
+    READ_IN,
     WRITE_IN,
     WRITE_KILL_SUIDGID,
     Op,
@@ -323,6 +325,19 @@ def test_fuse_requests_have_the_same_replies_and_effects(tmp_path: Path) -> None
     assert mounts[0].dirty_set.files == mounts[1].dirty_set.files
     assert mounts[0].file.read_bytes() == mounts[1].file.read_bytes()
     for mount in mounts:
+        mount.close()
+
+
+def test_reads_have_the_same_replies(tmp_path: Path) -> None:
+    content = random.Random(1).randbytes(50_000)
+    for fast in (False, True):
+        mount = FakeMount(tmp_path / str(fast), fast)
+        mount.file.write_bytes(content)
+        for offset, size in product((0, 1, 16384, 49_999, 50_000, 1 << 32, 1 << 62), (0, 1, 16384, MAX_IO_BYTES)):
+            header = IN_HEADER.pack(IN_HEADER.size + READ_IN.size, Op.READ, 7, mount.inode, 0, 0, 1, 0, 0)
+            data = content[offset : offset + size]
+            reply = mount.request(header + READ_IN.pack(1, offset, size, 0, 0, 0, 0))
+            assert reply == OUT_HEADER.pack(OUT_HEADER.size + len(data), 0, 7) + data
         mount.close()
 
 
