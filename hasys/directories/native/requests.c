@@ -309,6 +309,8 @@ static int write_file(Requests *self, const struct fuse_in_header *header, const
         result = is_intent_logged(self, id, in->offset, in->size);
     if (result > 0)
         result = can_stream_directly(self, id, receivers);
+    if (result > 0)
+        result = are_partial_pages_cached((int)fd, in->offset, in->size);
     if (result > 0 && PyDict_SetItem(self->written, node, self->zero) < 0)
         result = -1;
     if (result > 0)
