@@ -310,6 +310,7 @@ nav:
           - development/decisions/0087-resync-in-proportion-to-the-change.md
           - development/decisions/0088-inspection-and-layout-changes.md
           - development/decisions/0091-progress-instead-of-duration.md
+          - development/decisions/0092-resuming-long-work.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -12,6 +12,8 @@ spec:
   firstCopy: n1                # This node's files are used at the first start and copied to the others.
   exclude: ["*.pid"]           # These files stay local to each server.
   joinLimit: 200MB/s           # Leaves bandwidth for clients during a resync.
+  compareLimit: 50MB/s         # Leaves disk time for clients during the weekly comparison.
+  compareHours: {begin: "22:00", end: "06:00"}
 ---
 # Keeps the configuration identical on both servers. An edit on the Active reaches the other server automatically.
 apiVersion: hasys/v1
