@@ -22,6 +22,7 @@ from hasys.api.schema.protobuf_time_conversion import (
     nanoseconds,
     seconds,
 )
+from hasys.api.schema.replica_progress import describe_verification
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
 from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
@@ -296,7 +297,8 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         branch = "└" if i == last else "├"
         state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
         problems = list(describe_configuration_problems(database_argument(group, resource), resource.database))
-        facts = (get_prose(resource, "message"), *summarize_database(resource.database), *problems)
+        verifications = map(describe_verification, resource.copies)
+        facts = (get_prose(resource, "message"), *summarize_database(resource.database), *problems, *verifications)
         yield [
             Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(state),
             Text(node or "-"), Text(""), Text(""), Text(""),

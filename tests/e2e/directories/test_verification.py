@@ -32,6 +32,7 @@ def test_verification_pauses_outside_its_hours_and_resumes_after_a_switchover() 
         until(lambda: progress()["paused"], 20, "the pause")
         done = progress()["bytesDone"]
         assert has_message(cluster.hasys("directory", "status"), "replica_status.verification_paused")
+        assert has_message(cluster.hasys("status"), "replica_status.verification_paused")
         cluster.hasys("switchover", "shop", timeout=60)
         stage.wait_in_sync()
         until(lambda: progress().get("bytesDone", 0) >= done, 20, "the position on the new Active")
