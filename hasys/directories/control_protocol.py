@@ -93,6 +93,8 @@ class Settings:
     """The bytes per second that verifications read, or 0 for no limit."""
     compare_hours: tuple[WeeklyHours, ...] = ()
     """The windows in which a regular verification may run. Without any, it may always run."""
+    prepares_handover: bool = False
+    """Whether the group is about to move. The primary then starts a checkpoint, which shortens the final one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,6 +262,8 @@ class State:
     """The approximate number of places in which a replica that is not in sync may differ."""
     write_back: tuple[str, ...] = ()
     """The names of the directories that this primary has mounted in write-back mode."""
+    is_flushing: bool = False
+    """Whether the checkpoint for :attr:`Settings.prepares_handover` is in progress."""
 
 
 @dataclass(frozen=True, slots=True)

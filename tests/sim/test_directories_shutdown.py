@@ -55,14 +55,29 @@ def test_replica_of_an_idle_group_stays_in_sync(world: ScriptedWorld) -> None:
 
 
 def test_replica_stays_out_during_the_shutdown_and_returns_if_that_never_ends(world: ScriptedWorld) -> None:
-    _seconds_for_synced_write(world)
     generation = world.store.copy_set.generation
     for _ in range(2):
         world.app().primary.set_departing_nodes(["n2"])
-        world.run(MAX_DEPARTURE_SECONDS / 2 - 1)
+        _seconds_for_synced_write(world)
+        world.run(MAX_DEPARTURE_SECONDS / 2 - 2)
     assert (set(world.members()), world.store.copy_set.generation) == ({"n1"}, generation + 1)
     world.wait_until_in_sync()
     assert world.compare_replicas()
+
+
+def test_preparing_a_stop_flushes_both_replicas_while_writes_continue(world: ScriptedWorld) -> None:
+    began, prepared_after = world.clock.now, []
+    world.nodes["n1"].disk.sync_seconds, world.nodes["n2"].disk.sync_seconds = 1.0, 3.0
+    file = world.object_id("f")
+    for offset in (0, 8 * BLOCK_BYTES):
+        world.app()._submit([TouchedRange(file, offset, BLOCK_BYTES)], Written(file, offset, b"x" * BLOCK_BYTES), file)
+        if not offset:
+            world.app().primary.prepare_stop(lambda: prepared_after.append(world.clock.now - began))
+        world.run(0.3)
+        assert not world.app().pending
+    world.run(10)
+    assert len(prepared_after) == 1
+    assert prepared_after[0] >= 3
 
 
 def _announce_shutdowns(write_back: bool, world: World) -> None:

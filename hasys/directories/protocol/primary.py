@@ -105,6 +105,7 @@ class Primary:
         self._replicated_id = b""
         self._id_sample = (0, b"")
         """A sequence number and the newest object ID at that time."""
+        self._on_prepared: Callback | None = None
         self._on_stopped: Callback | None = None
         self._handover_node = ""
         self._handover_requested = False
@@ -232,6 +233,14 @@ class Primary:
             self.stop_reason, self.pending.blocked, self.in_sync_set.start_generation = reason, True, 0
             self._replicas.close(reason)
             self._on_ended(reason)
+
+    def prepare_stop(self, on_prepared: Callback) -> None:
+        """Flush the connected replicas while the application still runs, so that :meth:`stop` has little to write."""
+        if self.stop_reason or not self.checkpoints.dirty:
+            on_prepared()
+        else:
+            self._on_prepared = on_prepared
+            self._replicas.checkpoint()
 
     def stop(self, on_stopped: Callback, handover_node: str = "") -> None:
         """Shut down gracefully, after the application has stopped and the directories are unmounted.
@@ -452,6 +461,10 @@ class Primary:
         self.pending.answer()
         self.pending.complete_flushes()
         nodes = {self.replica.node, *(peer.node for peer in self.pending.needed)}
+        latest = self.checkpoints.latest.name
+        if self._on_prepared is not None and all(self.checkpoints.is_durable_on(node, latest) for node in nodes):
+            on_prepared, self._on_prepared = self._on_prepared, None
+            on_prepared()
         if (
             self._on_stopped is not None
             and not self.pending.blocked

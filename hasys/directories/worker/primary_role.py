@@ -64,6 +64,7 @@ class PrimaryRole:
         self.settings = settings
         self.role = Role.BEGINNING
         self.error = ""
+        self.is_flushing = False
         self.has_outdated_exclusions = False
         """Whether the manifest has other exclusions than this primary."""
         self._opened = opened
@@ -127,6 +128,13 @@ class PrimaryRole:
         if self.role == Role.WRITING:
             for node in settings.peers.keys() - previous.peers.keys():
                 self._dial(node, settings.peers[node])
+            if settings.prepares_handover and not previous.prepares_handover:
+                self.is_flushing = True
+                self._primary.prepare_stop(self._on_handover_prepared)
+
+    def _on_handover_prepared(self) -> None:
+        self.is_flushing = False
+        self._on_state_changed()
 
     @property
     def write_back(self) -> tuple[str, ...]:

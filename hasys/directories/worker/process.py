@@ -225,6 +225,7 @@ class Worker:
             directories,
             record_count,
             primary.write_back,
+            is_flushing=primary.is_flushing,
         )
 
     # ------------------------------------------------------------ replica

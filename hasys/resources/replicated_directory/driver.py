@@ -38,7 +38,7 @@ class ReplicatedDirectoryDriver(Driver):
     """The driver of a ReplicatedDirectory resource."""
 
     supports_flush = True
-    flush_timeout = 2.0
+    flush_timeout = 30.0  # The rest is written during the outage.
     serves_file_system = True
 
     def __init__(

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -12,7 +13,7 @@ from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.worker.process import Worker
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from hasys.reconciler.replicas.directory.message_conversion import to_replica_status
+from hasys.reconciler.replicas.directory.message_conversion import find_departing_nodes, to_replica_status
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.replicated_directory import mount_points
@@ -116,6 +117,22 @@ async def test_worker_is_promoted_after_a_spec_change_has_canceled_the_first_ord
     with anyio.move_on_after(60):
         await supervisor.serve("files", 1, lambda state, error: None)
     assert [type(message) for message in supervisor._connection.received] == [control_protocol.Promote]
+
+
+@pytest.mark.parametrize(("operation", "is_flushing", "seconds"), [("op", True, 10), ("op", False, 0), ("", True, 0)])
+async def test_only_a_requested_move_waits_for_the_flush(supervisor, operation, is_flushing, seconds):
+    supervisor._context.cache.groups["shop"] = pb.Group(status={"assignment": {"node": "n2", "operation": operation}})
+    supervisor.state, supervisor._spare = control_protocol.State(Role.WRITING, is_flushing=is_flushing), AsyncMock()
+    began = anyio.current_time()
+    for _ in range(2):  # Each directory of the group asks.
+        await supervisor.prepare_handover()
+    assert anyio.current_time() - began == pytest.approx(seconds, abs=0.1)
+
+
+@pytest.mark.parametrize(("shutting_down", "departing"), [((), ()), (("n2",), ("n2",)), (("n1", "n2"), ())])
+def test_nodes_that_shut_down_together_keep_replicating(shutting_down, departing):
+    nodes = {name: pb.Node(status={"shutdown_boot_id": "boot" * (name in shutting_down)}) for name in ("n1", "n2")}
+    assert find_departing_nodes(SimpleNamespace(nodes=nodes), "n1") == departing
 
 
 async def test_probe_that_was_canceled_before_it_was_sent_is_sent_again(supervisor):

@@ -13,6 +13,7 @@ import os
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 
 import anyio
@@ -20,6 +21,7 @@ from anyio import to_thread
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.conversion.records import in_sync_set_of
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, Settings, State
@@ -59,6 +61,8 @@ KILL_GRACE_SECONDS = 3.0
 """The time after which processes that still use a directory that is being unmounted are killed."""
 ABANDON_SECONDS = 1.0
 """The time after which a killed worker that is still blocked on its disk is abandoned."""
+SPARE_WAIT_SECONDS = 2.0
+"""The time that a move waits for the next worker to load."""
 STOP_TIMEOUT_SECONDS = 60.0
 """The time that a worker has to bring the other replicas up to date after the unmount."""
 _REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ProblemResolved", "ReplicaModified", "WritesDiverged"})
@@ -252,6 +256,7 @@ class WorkerSupervisor:
         self._is_restarting = False
         """Whether the worker is stopping so that its successor can load a different set of directories."""
         self._is_held_stopped = False
+        self._prepares_handover = False
         self._end_reason = ""
         """The reason why the worker is no longer the primary, or ""."""
         self._liveness = LivenessProbe(self._is_waiting_for_disk)
@@ -388,6 +393,7 @@ class WorkerSupervisor:
         """
         if epoch != self._epoch:
             self._epoch, self._write_ordered, self._end_reason = epoch, False, ""
+            self._prepares_handover = False
         self._users.add(name)
         self.ensure_running()
         while not self._end_reason:
@@ -557,10 +563,23 @@ class WorkerSupervisor:
             await connection.send(control_protocol.Stop(target))
 
     async def prepare_handover(self) -> None:
-        """Load the next worker if the group is moving to another node, which will wait for this replica."""
+        """Flush the replicas and load the next worker while the service still runs, if the group is moving away.
+
+        Only a requested move waits for the flush, and it leaves most of the group's stop timeout to the service.
+        """
         group = self._context.cache.groups.get(self.group)
-        if group is not None and group.status.assignment.node not in ("", self._context.local.node):
+        if group is None or group.status.assignment.node in ("", self._context.local.node) or self._prepares_handover:
+            return
+        self._prepares_handover = True
+        deadline = anyio.current_time() + duration_field_seconds(group.spec.failover, "stop_timeout") / 6
+        node = self._context.cache.nodes.get(self._context.local.node, pb.Node())
+        is_requested = group.status.assignment.operation or node.spec.drained or node.status.shutdown_boot_id
+        with anyio.move_on_after(SPARE_WAIT_SECONDS):
+            await self._send_settings()
             await self._spare.load()
+        with anyio.CancelScope(deadline=deadline):
+            while is_requested and self.state is not None and self.state.is_flushing and not self._end_reason:
+                await self._change_event.wait()
 
     async def close(self, name: str, *, force: bool) -> None:
         """Release the directory of the resource ``name``, and stop the worker when the last one is released.
@@ -578,7 +597,7 @@ class WorkerSupervisor:
             await self._stop_gracefully()
         await self.suspend_supervision()
         await self._kill_worker()
-        self._epoch = 0
+        self._epoch, self._prepares_handover = 0, False
         if not self.directories():
             await self._release_directories()
 
@@ -702,9 +721,10 @@ class WorkerSupervisor:
         return True
 
     def _build_settings(self) -> Settings:
-        return message_conversion.build_worker_settings(
+        settings = message_conversion.build_worker_settings(
             self._context.local, self._context.cache, self.group, self.directories()
         )
+        return replace(settings, prepares_handover=self._prepares_handover)
 
     async def _send_settings(self) -> None:
         settings, connection = self._build_settings(), self._connection
