@@ -31,7 +31,7 @@ class WorkerHandle(Protocol):
 
     async def prepare_handover(self) -> None: ...
 
-    async def close(self, name: str, *, force: bool) -> None: ...
+    async def close(self, name: str, *, force: bool, on_progress: Callable[[str], None]) -> None: ...
 
 
 class ReplicatedDirectoryDriver(Driver):
@@ -99,5 +99,5 @@ class ReplicatedDirectoryDriver(Driver):
         await self._worker.prepare_handover()
 
     async def stop(self, *, force: bool) -> None:
-        await self._worker.close(self.context.instance.name, force=force)
+        await self._worker.close(self.context.instance.name, force=force, on_progress=self.report_progress)
         self._paths.delete_record()

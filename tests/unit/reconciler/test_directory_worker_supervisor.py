@@ -16,6 +16,7 @@ from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.reconciler.replicas.directory.message_conversion import find_departing_nodes, to_replica_status
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.deadline import DiskProbe
 from hasys.resources.replicated_directory import mount_points
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -108,6 +109,23 @@ async def supervisor(monkeypatch):
     created._connection, created._sent_settings = SlowWorker(), settings
     created.state = control_protocol.State(Role.RECEIVING)
     return created
+
+
+@pytest.mark.parametrize(("working", "is_resyncing", "seconds"), [(0, False, 60), (200, False, 260), (200, True, 60)])
+async def test_stop_times_out_only_without_progress(monkeypatch, supervisor, working, is_resyncing, seconds):
+    began, reports = anyio.current_time(), []
+
+    async def probe(_):
+        return "working" if anyio.current_time() - began < working else ""
+
+    monkeypatch.setattr(DiskProbe, "__call__", probe)
+    supervisor._context.base_cgroup = Cgroup(Path("unused"))
+    supervisor._kill_worker = supervisor._release_directories = AsyncMock()
+    nodes = {"n2": control_protocol.PeerStatus(joining=is_resyncing)}
+    supervisor.state = control_protocol.State(Role.ENDING, nodes=nodes)
+    await supervisor.close("files", force=False, on_progress=reports.append)
+    assert anyio.current_time() - began == pytest.approx(seconds, abs=3)
+    assert bool(reports) == (seconds > 60)
 
 
 async def test_worker_is_promoted_after_a_spec_change_has_canceled_the_first_order(supervisor):

@@ -47,6 +47,7 @@ from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import pipe_path
 from hasys.resources.application.process import CommandSpec, start
+from hasys.resources.deadline import Deadline, DiskProbe, ProgressProbe
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX
@@ -64,7 +65,7 @@ ABANDON_SECONDS = 1.0
 SPARE_WAIT_SECONDS = 2.0
 """The time that a move waits for the next worker to load."""
 STOP_TIMEOUT_SECONDS = 60.0
-"""The time that a worker has to bring the other replicas up to date after the unmount."""
+"""The time without progress after which a worker that is stopping is killed."""
 _REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ProblemResolved", "ReplicaModified", "WritesDiverged"})
 """The worker events that are recorded as cluster events."""
 PROBE_AFTER_SECONDS = 5.0
@@ -581,7 +582,7 @@ class WorkerSupervisor:
             while is_requested and self.state is not None and self.state.is_flushing and not self._end_reason:
                 await self._change_event.wait()
 
-    async def close(self, name: str, *, force: bool) -> None:
+    async def close(self, name: str, *, force: bool, on_progress: Callable[[str], None] = lambda _: None) -> None:
         """Release the directory of the resource ``name``, and stop the worker when the last one is released.
 
         Raises ``TemporaryError`` with the names of the processes that still use a directory.
@@ -594,17 +595,34 @@ class WorkerSupervisor:
             with anyio.move_on_after(RETRY_SECONDS):
                 while self._connection is None and Cgroup(self.cgroup).is_alive():
                     await self._change_event.wait()
-            await self._stop_gracefully()
+            async with Deadline(STOP_TIMEOUT_SECONDS, self._create_stop_probe(), on_progress) as deadline:
+                await self._stop_gracefully(deadline)
         await self.suspend_supervision()
         await self._kill_worker()
         self._epoch, self._prepares_handover = 0, False
         if not self.directories():
             await self._release_directories()
 
-    async def _stop_gracefully(self) -> None:
+    def _create_stop_probe(self) -> ProgressProbe:
+        """Return a probe for the worker's own work, such as a checkpoint or the final batch to another site.
+
+        A resync or a verification does not count, because it would hide a stop that hangs.
+        """
+        disk_probe = DiskProbe(Cgroup(self.cgroup))
+        verifications: list[control_protocol.VerificationStatus] = []
+
+        async def probe() -> str:
+            nonlocal verifications
+            progress, nodes = await disk_probe(), self.state.nodes.values() if self.state is not None else ()
+            earlier, verifications = verifications, [node.verification for node in nodes if node.verification]
+            return "" if verifications != earlier or any(node.joining for node in nodes) else progress
+
+        return probe
+
+    async def _stop_gracefully(self, deadline: Deadline) -> None:
         """Ask the worker to stop and wait for it, killing the processes that keep its mounts busy for too long."""
         started_at, paths = anyio.current_time(), sorted(self._paths)
-        while self._connection is not None and anyio.current_time() < started_at + STOP_TIMEOUT_SECONDS:
+        while self._connection is not None and deadline.remaining > 0:
             if self._scope is not None and self.state is not None and self.state.role != Role.ENDING:
                 await self._request_stop(self._connection)
             with anyio.move_on_after(0.2):
