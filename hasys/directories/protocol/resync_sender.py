@@ -17,7 +17,17 @@ from stat import S_ISDIR, S_ISREG
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.block_resync import BlockResync
 from hasys.directories.protocol.change_map import KnownChanges, page_bytes
-from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, Change, ObjectId, Renamed, Written
+from hasys.directories.protocol.changes import (
+    ROOT,
+    Attributes,
+    AttributesChanged,
+    Change,
+    Linked,
+    ObjectId,
+    Removed,
+    Renamed,
+    Written,
+)
 from hasys.directories.protocol.directory_reader import DirectoryReader
 from hasys.directories.protocol.entry_filter import MIN_FILTERED_NAMES, EntryFilter
 from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
@@ -161,7 +171,7 @@ class ResyncSender:
         if self._common is not None:
             self._send_intent_records(records)
         self.plan = ResyncPlan(records, not_found)
-        self._moved: set[ObjectId] = set()  # renamed during this pass
+        self._moved: dict[ObjectId, IntentRecord] = {}  # the latest name that each object has got during this pass
         self._step = ListingStep.CLEAR
         self._queue_root_scan()
 
@@ -228,6 +238,7 @@ class ResyncSender:
         self.clean_passes = 0 if self._pass_failed else self.clean_passes + 1
         self._failed_passes, self._pass_failed = self._failed_passes + 1 if self._pass_failed else 0, False
         self.backoff = min(0.01 * 2.0 ** min(self._failed_passes, 16), 2.0) if self._failed_passes > 3 else self.backoff
+        self._follow_moves()
         remaining = self.plan.work.items()
         not_found = {
             id: work for id, work in remaining if self._full_scan_next or (work.hard_linked and not self._full_scan)
@@ -239,6 +250,15 @@ class ResyncSender:
         records, self._next_records = list(self._next_records), {}
         self._start_pass(records, not_found)
         return 1
+
+    def _follow_moves(self) -> None:
+        """Let the next pass find the objects that have moved since their work was scheduled."""
+        for record in list(self._next_records) if self._moved else ():
+            latest = self._moved.get(record.id, record)
+            self._next_records[replace(latest, first_extent=record.first_extent, extent_count=record.extent_count)] = (
+                None
+            )
+            self._full_scan_next |= not self._moved.keys().isdisjoint(latest.ancestors)
 
     def _create_deferred_links(self) -> None:
         """Create the hard links that were deferred.
@@ -410,6 +430,8 @@ class ResyncSender:
                 return 0 if missing else self._queue_subdirectory(directory, entry)
             # A replicated directory has no parent whose record could cover its attributes, so its own record does.
             different |= directory.id == ROOT and not directory.compared and entry.id in self.plan.work
+            # No listing covers the attributes of a directory that was moved out of a logged one.
+            different |= not self._first_pass and not directory.compared and entry.id in self.plan.work
             sent = (missing or different) and self._send_object_metadata(directory, entry, missing)
             return self._queue_subdirectory(directory, entry, missing) or int(sent)
         if self._step == ListingStep.CLEAR:
@@ -577,23 +599,37 @@ class ResyncSender:
         self._read_ahead.snapshots.on_change(change)
         if type(change) is Renamed:
             self.on_rename(change)
+            if not change.exchange:
+                self._on_name_lost(change.replaced, change.to)
+        elif type(change) is Removed:
+            self._on_name_lost(change.id, change.parent)
+        elif type(change) is Linked:
+            parent = intent_cache.build_record(self._objects, change.parent)
+            ancestors = () if parent.id == ROOT else (*parent.ancestors, parent.id)
+            self._moved[change.id] = IntentRecord(change.id, ancestors, hard_linked=True, name=change.name)
 
     def on_rename(self, change: Renamed) -> None:
         """Make sure that a concurrent rename does not move unprocessed objects into a part that is already done."""
         exchanged = [(change.replaced, change.to, change.parent)] if change.exchange else []
         for id, source, destination in [(change.id, change.parent, change.to), *exchanged]:
-            self._moved.add(id)
-            if id in self.plan.children:
-                self._full_scan_next = True
-            elif source not in self._filled and (self._has_work_for_object(id) or self._has_work_for_object(source)):
-                has_work, deep = (
-                    self._has_work_for_object(id),
-                    source in self._active and self._active[source].recursive,
-                )
-                if not self._is_listing_pending(destination) or (deep and not has_work):
-                    self._next_records[
-                        intent_cache.build_record(self._objects, id, 0, ALL_EXTENTS if deep or has_work else 0)
-                    ] = None
+            self._moved[id] = intent_cache.build_record(self._objects, id)
+            self._full_scan_next |= id in self.plan.children
+            self._reschedule_moved_object(id, source, self._is_listing_pending(destination))
+
+    def _on_name_lost(self, id: ObjectId, source: ObjectId) -> None:
+        """Treat a new hard link as a move once the file loses a name. Mail servers move their files in this way."""
+        if id in self._moved and self._moved[id].hard_linked and (id <= self._max_id or id in self.plan.work):
+            self._reschedule_moved_object(id, source, will_be_listed=False)
+
+    def _reschedule_moved_object(self, id: ObjectId, source: ObjectId, will_be_listed: bool) -> None:
+        """Schedule an object for the next pass if this one would have examined it in the directory that it has left."""
+        has_work = self._has_work_for_object(id)
+        if source in self._filled or not (has_work or self._has_work_for_object(source)):
+            return
+        deep = source in self._active and self._active[source].recursive
+        if not will_be_listed or (deep and not has_work):
+            is_whole = deep or (has_work and id not in self.plan.children)  # A full scan finds the logged children.
+            self._next_records[replace(self._moved[id], extent_count=ALL_EXTENTS if is_whole else 0)] = None
 
     def _is_listing_pending(self, id: ObjectId) -> bool:
         """Return whether the entries of a directory will still be compared in this pass."""
