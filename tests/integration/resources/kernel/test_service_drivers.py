@@ -433,7 +433,8 @@ import os, signal, socket, sys, time
 
 def work():
     with open("data", "wb", buffering=0) as file:
-        for _ in range(80):
+        end = time.monotonic() + 5.5
+        while time.monotonic() < end:
             os.pwrite(file.fileno(), bytes(1 << 17), 0)
             time.sleep(0.05)
 
@@ -461,8 +462,8 @@ async def test_database_outlasts_its_timeouts_while_it_works_without_clients(
         stop=["sh", "-c", "kill $(cat pid); until [ -e flushed ]; do sleep 0.1; done"],
         status=["test", "!", "-e", "flushed"],
         working_directory=str(harness.directory),
-        start_timeout={"seconds": 2},
-        stop_timeout={"seconds": 2},
+        start_timeout={"seconds": 4},
+        stop_timeout={"seconds": 4},
         restart=FAST_RESTART,
     )
     context, paths = harness.driver_context(1)
