@@ -22,7 +22,7 @@ from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
-_LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": ""}
+_LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": "", "former_line": "", "added_empty": ()}
 """The fields of a replica's metadata that are not sent to other nodes, with the values that they get on reading."""
 
 
