@@ -31,7 +31,7 @@ def prefetch(threads: Threads, node: Node, read: Read, on_done: Callable[[bool],
     try:
         fd = os.dup(start)
     except OSError:
-        on_done(False)
+        threads.run_in_thread(lambda: False, on_done)  # The caller does not expect on_done before this returns.
     else:
         threads.run_in_thread(partial(_open_and_read, fd, names, read), on_done)
 
