@@ -6,13 +6,11 @@ import errno
 import os
 from functools import partial
 
-from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.allocation import Allocation
 from hasys.directories.fs.replicated_write import ReplicatedWrite
-from hasys.directories.fs.setid_bits import clear_setid_bits
-from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (
-    FALLOCATE_IN,
     FSYNC_DATA_ONLY,
     FSYNC_IN,
     LSEEK_IN,
@@ -23,8 +21,6 @@ from hasys.directories.fuse.protocol import (
     Op,
 )
 from hasys.directories.fuse.thread_pool import Threads
-from hasys.directories.protocol.changes import Allocated
-from hasys.directories.protocol.storage_interfaces import TouchedRange
 
 
 class FileHandlers:
@@ -36,7 +32,6 @@ class FileHandlers:
         self._buffer = memoryview(bytearray(MAX_IO_BYTES))
         self._nowait_flag = getattr(os, "RWF_NOWAIT", 0)
         self._tree = context.tree
-        self._disk = context.disk
         self.handlers: dict[int, Handler] = {
             Op.READ: self.read,
             Op.WRITE: self.write,
@@ -84,27 +79,7 @@ class FileHandlers:
 
     def allocate(self, unique: int, node_id: int, body: memoryview, uid: int, _gid: int) -> None:
         """Handle FALLOCATE: reserve space, punch a hole or zero a range."""
-        _, offset, length, mode, _ = FALLOCATE_IN.unpack_from(body)
-        node = self._context.node(node_id)
-        id = self._tree.get_or_assign_id(node)
-
-        def apply() -> ChangeResult:
-            fd = self._tree.open(node)
-            self._disk.record_write(node)  # A call that fails may have changed a part of the range.
-            fs_syscalls.allocate(fd, mode, offset, length)
-            stat = os.fstat(fd)
-            # Unlike a write, this request does not say whether the caller may keep the setuid and setgid bits.
-            mode_changes = clear_setid_bits(fd, id, stat) if uid else ()
-            return (Allocated(id, mode, offset, length, stat.st_mtime_ns), *mode_changes), b""
-
-        self._context.log_apply_and_replicate(
-            unique,
-            self._context.replicator_for_object(node),
-            (TouchedRange(id, offset, length),),
-            apply,
-            node,
-            (offset, length),
-        )
+        Allocation(self._context, self._readers, unique, self._context.node(node_id), body, uid).step()
 
     def seek(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle LSEEK: find the next data or the next hole. Dirty pages must not be taken for a hole."""

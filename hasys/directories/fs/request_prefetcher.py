@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 
 from hasys.directories.fs import deleted_files, prefetch
+from hasys.directories.fs.allocation import MIN_STEP_BYTES
 from hasys.directories.fs.hard_link_search import HardLinkSearch
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, Node
@@ -179,7 +180,7 @@ def _data_read(operation: int, node: Node, body: memoryview) -> prefetch.Read | 
         case Op.FALLOCATE:
             _, offset, length, _, _ = protocol.FALLOCATE_IN.unpack_from(body)
             if length >= LARGE_RANGE_BYTES:
-                return partial(prefetch.read_extents, offset, length)
+                return partial(prefetch.read_extents, offset, min(length, MIN_STEP_BYTES))
         case Op.LSEEK:
             return partial(_seek, *protocol.LSEEK_IN.unpack_from(body)[1:3])
     return None

@@ -141,15 +141,18 @@ class RequestContext:
         apply: Callable[[], ChangeResult],
         node: Node | None = None,
         extent: tuple[int, int] = (0, 0),
+        next_step: Callable[[], None] | None = None,
     ) -> None:
         """Record ``touched`` in the write-intent log, call ``apply``, and replicate the changes that it made.
 
         Reply to the FUSE request when the replicas have them or, in write-back mode, when they are on their way.
+        ``next_step`` is called instead of the reply, and always waits for the replicas.
 
         ``node`` is the object that a failure may leave partly changed, and ``extent`` is the offset and length of the
         affected data. A write has the same stages, in :class:`hasys.directories.fs.replicated_write.ReplicatedWrite`.
         """
-        replicator.before_change(touched, partial(self._on_intent_logged, unique, replicator, apply, node, extent))
+        proceed = partial(self._on_intent_logged, unique, replicator, apply, node, extent, next_step)
+        replicator.before_change(touched, proceed)
 
     def _on_intent_logged(
         self,
@@ -158,6 +161,7 @@ class RequestContext:
         apply: Callable[[], ChangeResult],
         node: Node | None,
         extent: tuple[int, int],
+        next_step: Callable[[], None] | None,
     ) -> None:
         """Make the change locally and send it. The replicator decides when the reply is due."""
         try:
@@ -165,10 +169,11 @@ class RequestContext:
         except OSError as error:
             self.refuse(unique, error, replicator, node, *extent)
         else:
-            after_change = replicator.after_change_early if self.connection.replies_early else replicator.after_change
+            is_early = self.connection.replies_early and next_step is None
+            after_change = replicator.after_change_early if is_early else replicator.after_change
             after_change(
                 [change for change in changes if self._should_replicate(change)],
-                partial(self.connection.reply, unique, payload),
+                next_step or partial(self.connection.reply, unique, payload),
             )
 
     def _should_replicate(self, change: Change) -> bool:

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.directories.environment import wait_until
+from hasys.directories.fs.allocation import MIN_STEP_BYTES
+from hasys.directories.fs.syscalls import allocate
+from tests.support.directories.environment import NEVER_DROPPED, create_environment, wait_until
 from tests.support.directories.slow_disk import slow_primary
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -86,3 +88,26 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
                     rig.disk.set_speed()
                 waiting.result()
         rig.env.assert_identical()
+
+
+@pytest.mark.parametrize("write_back", [(), ("data",)])
+def test_allocation_in_steps_changes_exactly_its_range(tmp_path: Path, write_back: tuple[str, ...]) -> None:
+    size, punch_hole = 4 * MIN_STEP_BYTES + 5, 3
+    offsets = (0, MIN_STEP_BYTES - 1, 2 * MIN_STEP_BYTES - 1, 3 * MIN_STEP_BYTES - 1, size - 2)
+    with create_environment(tmp_path, write_back=write_back, **NEVER_DROPPED) as env:
+        env.start()
+        env.wait_in_sync(*env.nodes)
+        paths = [node.path / "image" for node in env.nodes]
+        with paths[0].open("wb") as file:
+            allocate(file.fileno(), 0, 3, size - 3)
+            for offset in offsets:
+                os.pwrite(file.fileno(), b"xx", offset)
+            os.fsync(file.fileno())
+            assert paths[1].stat().st_blocks * 512 >= size
+            allocate(file.fileno(), punch_hole, 1, size - 2)
+            os.fsync(file.fileno())
+        for path in paths:
+            with path.open("rb") as copy:
+                assert b"".join(os.pread(copy.fileno(), 2, offset) for offset in offsets) == b"x" + bytes(8) + b"x"
+            assert path.stat().st_size == size
+        assert paths[1].stat().st_blocks < 100

@@ -1,0 +1,93 @@
+"""One FALLOCATE request on the primary. A large range is changed in steps, between which other requests run.
+
+The file system reads its allocation bitmaps, which cannot be prefetched. Steps are permitted because fallocate(2) is
+not atomic. Each one is an ordinary change, so the receivers work in steps too. The kernel locks the file meanwhile.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from functools import partial
+
+from hasys.directories.fs import prefetch
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.setid_bits import clear_setid_bits
+from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
+from hasys.directories.fs.tree import Node
+from hasys.directories.fuse.protocol import FALLOCATE_IN
+from hasys.directories.fuse.thread_pool import Threads
+from hasys.directories.protocol.changes import Allocated
+from hasys.directories.protocol.storage_interfaces import TouchedRange
+
+MIN_STEP_BYTES, MAX_STEP_BYTES = 256 << 20, 16 << 30
+FAST_STEP_SECONDS = 0.01
+"""A faster step doubles the size of the next one, and a slower step halves it."""
+_PUNCH_HOLE = 2
+
+
+class Allocation:
+    """A reservation of space, a hole or a zeroed range that is in progress."""
+
+    def __init__(
+        self, context: RequestContext, readers: Threads, unique: int, node: Node, body: memoryview, uid: int
+    ) -> None:
+        self._context = context
+        self._readers = readers
+        self._unique = unique
+        self._node = node
+        self._uid = uid
+        _, self._offset, length, self._mode, _ = FALLOCATE_IN.unpack_from(body)
+        self._end = self._offset + length
+        self._step_bytes = MIN_STEP_BYTES
+
+    def step(self) -> None:
+        """Log, change and replicate the next part of the range. The last step replies. Raises ``OSError``."""
+        context, node, offset = self._context, self._node, self._offset
+        end = self._end if self._is_last_step() else offset - offset % MIN_STEP_BYTES + self._step_bytes
+        self._offset, length = end, end - offset
+        context.log_apply_and_replicate(
+            self._unique,
+            context.replicator_for_object(node),
+            (TouchedRange(context.tree.get_or_assign_id(node), offset, length),),
+            partial(self._apply, offset, length),
+            node,
+            (offset, length),
+            self._prefetch_next_step if end < self._end else None,
+        )
+
+    def _is_last_step(self) -> bool:
+        remaining: int = self._end - self._offset
+        if remaining <= self._step_bytes:
+            return True
+        fd = self._context.tree.open(self._node)
+        stat, space = os.fstat(fd), os.fstatvfs(fd)
+        if self._mode & _PUNCH_HOLE:
+            return bool(self._offset >= stat.st_size)
+        # Some file systems refuse a range that cannot fit, whereas steps would fill the disk first.
+        return remaining > space.f_bavail * space.f_frsize
+
+    def _apply(self, offset: int, length: int) -> ChangeResult:
+        tree, started = self._context.tree, time.monotonic()
+        id, fd = tree.get_or_assign_id(self._node), tree.open(self._node)
+        self._context.disk.record_write(self._node)  # A call that fails may have changed a part of the range.
+        fs_syscalls.allocate(fd, self._mode, offset, length)
+        if time.monotonic() - started < FAST_STEP_SECONDS:
+            self._step_bytes = min(self._step_bytes * 2, MAX_STEP_BYTES)
+        else:
+            self._step_bytes = max(self._step_bytes // 2, MIN_STEP_BYTES)
+        stat = os.fstat(fd)
+        # Unlike a write, this request does not say whether the caller may keep the setuid and setgid bits.
+        mode_changes = clear_setid_bits(fd, id, stat) if self._uid else ()
+        return (Allocated(id, self._mode, offset, length, stat.st_mtime_ns), *mode_changes), b""
+
+    def _prefetch_next_step(self) -> None:
+        read = partial(prefetch.read_extents, self._offset, self._step_bytes)
+        prefetch.prefetch(self._readers, self._node, read, self._continue)
+
+    def _continue(self, _has_read_disk: bool) -> None:
+        if self._context.connection.fd >= 0:
+            try:
+                self.step()
+            except OSError as error:
+                self._context.refuse(self._unique, error, self._context.replicator, None)
