@@ -98,14 +98,17 @@ def read_entry(name: bytes, directory: int) -> None:
 
 
 def read_listing(position: int, size: int, inodes: int, directory: int) -> None:
-    """Read ``size`` bytes of entries from ``position`` on, or all if it is 0, and the first ``inodes`` inodes."""
-    with reopened(directory) as fd:
+    """Read ``size`` bytes of entries from ``position`` on, and the first ``inodes`` inodes."""
+    fd = os.open(b".", os.O_RDONLY | os.O_DIRECTORY | os.O_NOATIME, dir_fd=directory)
+    try:
         entries = fs_syscalls.read_directory(fd, position, size)
         for _, _, _, name in sorted(islice(entries, inodes)):  # Neighboring inodes share a block.
-            with suppress(FileNotFoundError):
-                read_entry(name, fd)
-        for _ in entries if not size else islice(entries, 1):
-            pass
+            if name not in (b".", b".."):
+                with suppress(FileNotFoundError):
+                    read_entry(name, fd)
+        next(entries, None)  # Without inodes, nothing has been read so far.
+    finally:
+        os.close(fd)
 
 
 def read_xattrs(fd: int) -> None:

@@ -28,6 +28,8 @@ MAX_PREFETCH_SECONDS = 5.0
 LARGE_RANGE_BYTES = 16 << 20
 """The extents of a smaller range are too few to be worth a prefetch."""
 
+_END_OF_DIRECTORY = (1 << 63) - 1
+"""The position after the last entry on ext4 and Btrfs. Every listing ends with a request for it."""
 _QUERIES = frozenset({Op.LOOKUP, Op.GETATTR, Op.READLINK, Op.READDIR, Op.READDIRPLUS, Op.GETXATTR, Op.LISTXATTR})
 """The requests whose waits a prefetch avoids completely. A change may also read allocation bitmaps, for example."""
 _OBJECT_CHANGES = frozenset({Op.WRITE, Op.SETATTR, Op.FALLOCATE, Op.SETXATTR, Op.REMOVEXATTR, Op.FSYNC})
@@ -151,6 +153,8 @@ class RequestPrefetcher:
         match operation:
             case Op.READDIR | Op.READDIRPLUS:
                 _, position, size, *_ = protocol.READ_IN.unpack_from(body)
+                if position == _END_OF_DIRECTORY:
+                    return None
                 is_plus = operation == Op.READDIRPLUS
                 entries = size // (protocol.DIRENT.size + 8 + (protocol.ENTRY.size if is_plus else 0))
                 inodes = entries if is_plus or self._context.inode_numbers.stable else 0
