@@ -6,6 +6,7 @@ of all changes stays in one thread. A prefetch that a concurrent change has over
 
 from __future__ import annotations
 
+import fcntl
 import os
 import resource
 import stat as modes
@@ -80,12 +81,18 @@ def partial_pages(offset: int, size: int) -> list[int]:
 
 
 def are_pages_cached(fd: int, offsets: Iterable[int]) -> bool:
-    """Return False if reading one of these bytes is known to wait for the disk."""
+    """Return False if reading one of these bytes is known to wait for the disk.
+
+    The descriptor must have no status flags. Updating the access time would be visible, and could itself wait.
+    """
     try:
+        fcntl.fcntl(fd, fcntl.F_SETFL, os.O_NOATIME)
         for offset in offsets:
             os.preadv(fd, (bytearray(1),), offset, _RWF_NOWAIT)
     except (OSError, NotImplementedError, OverflowError) as error:
         return not isinstance(error, BlockingIOError)
+    finally:
+        fcntl.fcntl(fd, fcntl.F_SETFL, 0)
     return True
 
 

@@ -4,6 +4,7 @@
 #include "metadata.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <linux/fuse.h>
 #include <sys/resource.h>
 #include <sys/uio.h>
@@ -35,9 +36,13 @@ static int is_byte_cached(int fd, uint64_t offset)
 int are_partial_pages_cached(int fd, uint64_t offset, uint64_t size)
 {
     uint64_t page = (uint64_t)getpagesize(), end = offset + size;
-    if (offset % page != 0 && offset / page == end / page)
-        return is_byte_cached(fd, offset - 1);
-    return (offset % page == 0 || is_byte_cached(fd, offset - 1)) && (end % page == 0 || is_byte_cached(fd, end));
+    int has_head = offset % page != 0, has_tail = end % page != 0 && !(has_head && offset / page == end / page);
+    /* Updating the access time would be visible, and could itself wait. The descriptor has no other status flags. */
+    if (!(has_head || has_tail) || fcntl(fd, F_SETFL, O_NOATIME) < 0)
+        return 1;
+    int cached = (!has_head || is_byte_cached(fd, offset - 1)) && (!has_tail || is_byte_cached(fd, end));
+    fcntl(fd, F_SETFL, 0);
+    return cached;
 }
 
 static int is_warm_client(PyObject *prefetcher, uint32_t client)

@@ -55,7 +55,7 @@ def test_only_threads_read_the_disk(
         rig.env.assert_identical()
 
 
-@pytest.mark.parametrize("fastpath", ["off"])
+@pytest.mark.parametrize("fastpath", ["on", "off"])
 def test_other_requests_are_answered_while_the_disk_stands_still(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fastpath: str
 ) -> None:
