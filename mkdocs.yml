@@ -309,6 +309,7 @@ nav:
           - development/decisions/0086-provisional-records.md
           - development/decisions/0087-resync-in-proportion-to-the-change.md
           - development/decisions/0088-inspection-and-layout-changes.md
+          - development/decisions/0089-prefetching-and-cache-limits.md
           - development/decisions/0090-handover-beside-other-work.md
           - development/decisions/0091-progress-instead-of-duration.md
           - development/decisions/0092-resuming-long-work.md
