@@ -264,6 +264,8 @@ class State:
     """The names of the directories that this primary has mounted in write-back mode."""
     is_flushing: bool = False
     """Whether the checkpoint for :attr:`Settings.prepares_handover` is in progress."""
+    has_lingering_mount: bool = False
+    """Whether programs in another mount namespace can still use a directory that was unmounted and flushed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,6 +65,7 @@ class PrimaryRole:
         self.role = Role.BEGINNING
         self.error = ""
         self.is_flushing = False
+        self._is_stopping = False
         self.has_outdated_exclusions = False
         """Whether the manifest has other exclusions than this primary."""
         self._opened = opened
@@ -140,6 +141,11 @@ class PrimaryRole:
     def write_back(self) -> tuple[str, ...]:
         """The names of the directories that are mounted in write-back mode."""
         return tuple(name for name, file_system in self._file_systems.items() if file_system.connection.write_back)
+
+    @property
+    def has_lingering_mount(self) -> bool:
+        """See :attr:`hasys.directories.control_protocol.State.has_lingering_mount`."""
+        return self._is_stopping and any(item.connection.fd >= 0 for item in self._file_systems.values())
 
     def _configure_async_replicas(self) -> None:
         remote = {node for node, peer in self.settings.peers.items() if peer.far}
@@ -224,6 +230,7 @@ class PrimaryRole:
         if error:
             self.role = Role.WRITING
         else:
+            self._is_stopping = True
             self._primary.stop(lambda: self._exit(0, ""), self._handover_node)
         self._on_state_changed()
 

@@ -226,6 +226,7 @@ class Worker:
             record_count,
             primary.write_back,
             is_flushing=primary.is_flushing,
+            has_lingering_mount=primary.has_lingering_mount,
         )
 
     # ------------------------------------------------------------ replica

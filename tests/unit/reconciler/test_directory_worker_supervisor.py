@@ -111,8 +111,10 @@ async def supervisor(monkeypatch):
     return created
 
 
-@pytest.mark.parametrize(("working", "is_resyncing", "seconds"), [(0, False, 60), (200, False, 260), (200, True, 60)])
-async def test_stop_times_out_only_without_progress(monkeypatch, supervisor, working, is_resyncing, seconds):
+@pytest.mark.parametrize(
+    ("working", "other_work", "seconds"), [(0, "", 60), (200, "", 260), (200, "resync", 60), (200, "container", 60)]
+)
+async def test_stop_times_out_only_without_progress(monkeypatch, supervisor, working, other_work, seconds):
     began, reports = anyio.current_time(), []
 
     async def probe(_):
@@ -121,8 +123,8 @@ async def test_stop_times_out_only_without_progress(monkeypatch, supervisor, wor
     monkeypatch.setattr(DiskProbe, "__call__", probe)
     supervisor._context.base_cgroup = Cgroup(Path("unused"))
     supervisor._kill_worker = supervisor._release_directories = AsyncMock()
-    nodes = {"n2": control_protocol.PeerStatus(joining=is_resyncing)}
-    supervisor.state = control_protocol.State(Role.ENDING, nodes=nodes)
+    nodes = {"n2": control_protocol.PeerStatus(joining=other_work == "resync")}
+    supervisor.state = control_protocol.State(Role.ENDING, nodes=nodes, has_lingering_mount=other_work == "container")
     await supervisor.close("files", force=False, on_progress=reports.append)
     assert anyio.current_time() - began == pytest.approx(seconds, abs=3)
     assert bool(reports) == (seconds > 60)

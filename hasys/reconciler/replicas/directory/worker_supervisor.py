@@ -606,14 +606,17 @@ class WorkerSupervisor:
     def _create_stop_probe(self) -> ProgressProbe:
         """Return a probe for the worker's own work, such as a checkpoint or the final batch to another site.
 
-        A resync or a verification does not count, because it would hide a stop that hangs.
+        Resyncs, verifications and the requests of programs do not count, because they would hide a stop that hangs.
         """
         disk_probe = DiskProbe(Cgroup(self.cgroup))
         verifications: list[control_protocol.VerificationStatus] = []
 
         async def probe() -> str:
             nonlocal verifications
-            progress, nodes = await disk_probe(), self.state.nodes.values() if self.state is not None else ()
+            progress = await disk_probe()
+            if self.state is None or self.state.has_lingering_mount:
+                return ""
+            nodes = self.state.nodes.values()
             earlier, verifications = verifications, [node.verification for node in nodes if node.verification]
             return "" if verifications != earlier or any(node.joining for node in nodes) else progress
 
