@@ -172,6 +172,9 @@ def measure_parts(scenario: Scenario, args: argparse.Namespace) -> list[list[str
         title = f"switchover, {size} MB unrelated on the {role.title()}" + ", still being written" * keeps_writing
         load = partial(scenario.unrelated_file, role, size, keeps_writing=keeps_writing)
         add(title, scenario.switch_over, load, plain)
+    if "unrelated" in parts:  # The kernel may start to write the file back, which it considers every five seconds.
+        load = partial(scenario.unrelated_file, "active", 10 * args.megabytes, keeps_writing=False)
+        add(f"no move, {10 * args.megabytes} MB unrelated on the Active", partial(time.sleep, 6), load, plain)
     for role in ("active", "standby") if "shutdown" in parts else ():
         add(f"shutdown of the {role.title()}", partial(scenario.shut_down, role), baseline=plain)
     for count in (args.files, 10 * args.files) if "cache" in parts else ():
