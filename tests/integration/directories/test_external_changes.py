@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from hasys.directories import native
 from hasys.directories.control_protocol import Directory
+from hasys.directories.protocol.unlogged_changes import is_tree_record
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
 from hasys.directories.storage.inspection import Inspection
 from hasys.directories.storage.offline_change_scan import Cutoff, Finding, compute_ctime_cutoff
@@ -127,6 +129,26 @@ def test_each_kind_of_change_is_found(tmp_path: Path, change: Callable[[Path], o
     change(root)
     finding = find_change(root, since, ["a/cache"])
     assert (finding.path if finding else None) == path
+
+
+@pytest.mark.parametrize("disabled_reason", [native.DISABLED_REASON, "disabled"])
+@pytest.mark.parametrize("limit", [5, 50])
+def test_too_many_changes_are_recorded_as_the_whole_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disabled_reason: str, limit: int
+) -> None:
+    monkeypatch.setattr(native, "DISABLED_REASON", disabled_reason)
+    monkeypatch.setattr("hasys.directories.storage.inspection.MAX_SUSPECTS", limit)
+    for name in (".hasys", *"abcdefgh"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "file").touch()
+    fd = os.open(tmp_path, os.O_RDONLY)
+    try:
+        inspection = Inspection(Directory("data", "/srv"), fd, (), Cutoff(0, 0))
+        assert any(map(is_tree_record, inspection.run())) == (limit == 5)
+    finally:
+        os.close(fd)
+    assert inspection.finding is not None
+    assert inspection.finding.path.endswith("/file")
 
 
 def test_change_deeper_than_the_maximum_path_length_is_found(tmp_path: Path) -> None:
