@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.tree import DIRECTORY, METADATA_NAME, Node, Tree
+from hasys.directories.fs.tree import DIRECTORY, ID_XATTR, METADATA_NAME, Node, Tree
 from hasys.directories.protocol.changes import STAGING
 from hasys.directories.storage.writeback import Executor
 
@@ -154,11 +154,19 @@ def restore_backup_layout(metadata_fd: int, backup_name: str, original_paths: Ma
     backup_path = b"/proc/self/fd/%d/%s" % (metadata_fd, backup_name.encode())
     for name, path in original_paths.items():
         target = os.path.join(backup_path, path)
+        _remove_id(os.path.join(backup_path, name))
         with suppress(OSError):
             make_parents(backup_path, path)
             if not os.path.lexists(target):
                 os.rename(os.path.join(backup_path, name), target)
     return [f"{METADATA_NAME.decode()}/{backup_name}"]
+
+
+def _remove_id(path: bytes) -> None:
+    """Take the ID from a preserved file. Its replacement has the same one, and a user may move the file back."""
+    with suppress(OSError):
+        if os.lstat(path).st_nlink == 1:  # Another name may still be in the replica.
+            os.removexattr(path, ID_XATTR, follow_symlinks=False)
 
 
 def make_parents(top: bytes, path: bytes) -> None:

@@ -166,6 +166,14 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment
     assert (n2.path / "books/ledger").read_bytes().startswith(STRAY)
     assert quarantined_contents(n2) == {ORIGINAL}
 
+    shut_down(pair)
+    next(n2.path.glob(".hasys/kept-*/books/ledger")).rename(n2.path / "books/ledger.old")
+    n1.start()
+    n2.start()
+    pair.store.replica_set = pair.store.replica_set.force_primary("n2")
+    n2.promote()
+    assert "books/ledger.old" in pair.assert_identical(), "a file from the quarantine is replicated as a new one"
+
 
 def test_external_change_after_power_loss_is_detected_but_worker_writes_are_not(tmp_path: Path) -> None:
     with create_environment(tmp_path) as env:
