@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from stat import S_ISBLK
@@ -19,6 +20,8 @@ from hasys.model.mount_table import Mount
 
 MAX_FOUND = 200_000
 """The search is abandoned when it has found more inodes than this, which bounds its memory."""
+_READ_ERRORS = (OSError, ValueError, LookupError, ArithmeticError, struct.error)
+"""An unexpected format must lead to a slower method, and never keep the replica from starting."""
 
 
 def find_inodes(
@@ -43,7 +46,7 @@ def find_inodes(
     try:
         with ExitStack() as opened:
             run_tasks(_open_tables(directory, own.st_dev, opened), read)
-    except OSError:
+    except _READ_ERRORS:
         return None
     if found.get(own.st_ino) != own.st_ctime_ns:
         return None
@@ -57,7 +60,7 @@ def _open_tables(directory: int, device: int, opened: ExitStack) -> Iterator[Par
         raise UnusableTablesError
     if mount.type == "ext4":
         return Ext4Tables(_open_device(mount, device, 0, opened)).parts()
-    with suppress(OSError):
+    with suppress(*_READ_ERRORS):
         disk = XfsDevice(_open_device(mount, device, os.O_DIRECT, opened))
         return xfs.device_parts(directory, disk, disk.find_unwritten_inodes(directory))
     return xfs.bulkstat_parts(directory)

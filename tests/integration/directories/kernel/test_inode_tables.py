@@ -126,3 +126,9 @@ def test_only_changes_in_the_replica_are_found(tmp_path: Path, mkfs: str, option
             since = watermark_now(path / ".hasys")
             (path / f"{number}/{number + 4900}").write_text("changed")
             assert inspect() == (f"/{number}/{number + 4900}", 1)
+
+
+def test_unexpected_format_of_the_log_leads_to_bulkstat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(XfsDevice, "_log_position", lambda _, end: int(end))
+    with populated_disk(tmp_path, "xfs") as (_, root):
+        assert len(find_inodes(root, [(0, sys.maxsize)], lambda _: None) or ()) > FILES
