@@ -56,6 +56,9 @@ class VirtualRoot:
         self._on_layout_mismatch = on_layout_mismatch
         self._hidden: set[ObjectId] = set()
         """The directories that the primary or the manifest does not have. They are left untouched."""
+        self.skipped: set[str] = set()
+        """The names of the directories that a resync has left out, because its primary did not have them."""
+        self.on_skipped_changed: Callable[[], None] = lambda: None
         self._disks = tuple(disks.values())
         self._roots = {root_id(name): (name.encode(), disk) for name, disk in disks.items()}
 
@@ -72,6 +75,9 @@ class VirtualRoot:
             raise self._missing_directory_error(name)
         else:
             self._hidden.discard(id)
+            if name.decode() in self.skipped:
+                self.skipped.remove(name.decode())
+                self.on_skipped_changed()
 
     def forget(self, id: ObjectId) -> None:
         if id not in self._roots:
@@ -185,6 +191,8 @@ class VirtualRoot:
                 return self.locate(id, parent, name)
             case Renamed(parent, _, to, _, id) if ROOT in (parent, to):
                 self._hidden.add(id)
+                self.skipped.add(os.fsdecode(change.name))
+                self.on_skipped_changed()
                 return self._on_layout_mismatch()
             case Renamed(parent, name, to, _):
                 disk = (

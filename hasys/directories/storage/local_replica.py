@@ -18,7 +18,7 @@ from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.kernel_support import check_kernel
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.protocol import unlogged_changes
-from hasys.directories.protocol.changes import STAGING
+from hasys.directories.protocol.changes import ROOT, STAGING
 from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import layout, sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
@@ -245,6 +245,8 @@ class OpenReplica:
             directory.name: layout.DirectoryLayout(sorted(directory.exclude), self._birth_times[directory.name])
             for directory in self.settings.directories
         }
+        self._layout = new
+        self.virtual_root.on_skipped_changed = self._store_replicated_layout
         if new == old and not left:
             return
         added = sorted(new.keys() - (old or {}).keys())
@@ -269,6 +271,21 @@ class OpenReplica:
         for name in old.keys() & new.keys():
             if set(old[name].exclude) - set(new[name].exclude):
                 self.write_tracker.include_formerly_excluded(name, old[name].exclude)
+
+    def _replicated_layout(self) -> layout.Layout:
+        return {name: entry for name, entry in self._layout.items() if name not in self.virtual_root.skipped}
+
+    def _store_replicated_layout(self) -> None:
+        """Keep the directories that the primary lacks out of the stored layout, so that they still count as added."""
+
+        def store() -> None:
+            if self._layout_file.exists():  # Its absence demands a full comparison.
+                try:
+                    layout.write_layout(self._layout_file, self._replicated_layout())
+                except OSError:
+                    self._layout_file.unlink()
+
+        self.log.add((), store)
 
     def _can_extend_log(self, size: int = 0) -> bool:
         """Return whether records of this size would reach the next resync. A pending batch restarts the log."""
@@ -330,7 +347,14 @@ class OpenReplica:
         return self.log.clear(discard_batch)
 
     def prepare_promotion(self) -> None:
-        """Give up the log if other programs have changed this replica, so that all others preserve what they lose."""
+        """Log the directories that the previous primary lacked.
+
+        If other programs have changed this replica, give up the log, so that all others preserve what they lose.
+        """
+        if self.virtual_root.skipped:
+            self.log.add(layout.directory_change_records(self._replicated_layout(), self._layout), lambda: None)
+            for name in tuple(self.virtual_root.skipped):  # This includes the directory again.
+                self.virtual_root.locate(root_id(name), ROOT, name.encode())
         metadata = self.metadata_file.metadata
         if metadata.added_empty:
             self.metadata_file.write(replace(metadata, added_empty=()), lambda: None)

@@ -132,6 +132,30 @@ def test_interrupted_copy_into_an_empty_added_directory_quarantines_nothing(pair
     wait_until(lambda: n2.state.notes is not None and not n2.state.notes.added_empty, "the exemption has ended", n2)
 
 
+@pytest.mark.parametrize("restarts_again", [False, True])
+def test_directory_that_only_the_standbys_had_is_compared_after_a_move(tmp_path: Path, restarts_again: bool) -> None:
+    with create_environment(tmp_path, 3) as env:
+        n1, n2, n3 = env.nodes
+        env.start()
+        env.wait_in_sync(*env.nodes)
+        for node in (n2, n3):
+            node.stop()
+            node.path.with_name("more").mkdir()
+            (node.path.with_name("more") / "file").write_text(node.name[1])
+            set_layout(node, data=(), more=())
+        (n1.path / "missed").touch()
+        for node in (n2, n3):
+            node.start()
+        env.assert_identical()
+        n1.stop()
+        if restarts_again:
+            n2.stop()
+            n2.start()
+        n2.promote()
+        wait_until(lambda: read_if_exists(n3.path.with_name("more") / "file") == "2", "n3 has the file", n2, n3)
+        wait_until(lambda: first_bytes_in_quarantine(n3) == {"file": b"3"}, "n3 has kept its own", n2, n3)
+
+
 def test_offline_changes_and_an_outdated_directory_that_is_moved_back(pair: Environment) -> None:
     n1, n2 = pair.nodes
     n2.stop()
