@@ -24,9 +24,16 @@ enum { DINODE_LINKS = 16, DINODE_CTIME = 48, DINODE_FLAGS2 = 120 };
 
 /* Sorted and disjoint ranges, each as its first and its last value. */
 typedef struct {
-    const char *data;
+    char *data;
     Py_ssize_t size;
 } Ranges;
+
+/* The converter for a bytes argument. */
+static int parse_ranges(PyObject *argument, void *result)
+{
+    Ranges *ranges = result;
+    return PyBytes_AsStringAndSize(argument, &ranges->data, &ranges->size) == 0;
+}
 
 static int contains(Ranges ranges, int64_t value)
 {
@@ -81,7 +88,7 @@ PyObject *select_names(PyObject *module, PyObject *arguments)
     _Alignas(struct dirent64) char listing[LISTING_BYTES];
     const char *selected[LISTING_BYTES / 16];  /* An entry has more than 16 bytes. */
     (void)module;
-    if (!PyArg_ParseTuple(arguments, "iy#p", &directory, &ranges.data, &ranges.size, &by_inode))
+    if (!PyArg_ParseTuple(arguments, "iO&p", &directory, parse_ranges, &ranges, &by_inode))
         return NULL;
     Py_BEGIN_ALLOW_THREADS
     size = syscall(SYS_getdents64, directory, listing, sizeof listing);
@@ -143,7 +150,7 @@ PyObject *select_inodes(PyObject *module, PyObject *arguments)
     int format;
     Ranges ranges;
     (void)module;
-    if (!PyArg_ParseTuple(arguments, "y*niy#", &table, &size, &format, &ranges.data, &ranges.size))
+    if (!PyArg_ParseTuple(arguments, "y*niO&", &table, &size, &format, parse_ranges, &ranges))
         return NULL;
     PyObject *selected = size < MIN_RECORD_BYTES
                        ? PyErr_Format(PyExc_ValueError, "an inode cannot have %zd bytes", size) : PyList_New(0);
