@@ -469,7 +469,8 @@ static int forget_node(Requests *self, uint64_t node_id, uint64_t count)
     PyObject *id = borrow_attr(node, s_id);
     Frames frames;
     int sent = id != NULL;
-    if (sent && id != Py_None && is_plain_stream(self, id)) {
+    /* A verification holds a reference to each object that the receiver must not forget yet. */
+    if (sent && id != Py_None && get_int_attr(node, s_refs) == 0 && is_plain_stream(self, id)) {
         sent = start_frames(self, &frames) && PySet_Discard(borrow_attr(self->stream, s_located), id) >= 0;
         start_frame(&frames, FORGOTTEN, id);
         sent = sent && send_frames(self, &frames);

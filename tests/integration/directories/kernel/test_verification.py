@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories.control_protocol import PeerStatus, VerificationStatus
+from hasys.directories.control_protocol import PeerStatus, VerificationStatus, Verify
+from hasys.directories.fuse import mount
 from hasys.model import compat
 from hasys.model.message_codes import DIFFERENT
 from hasys.model.weekly_hours import WeeklyHours
@@ -82,3 +83,17 @@ def test_files_that_change_during_verifications_are_no_mismatch(tmp_path: Path, 
 
         wait_until(change_files, "five verifications end", n1)
         assert [event.text for event in n1.events if event.verdict == DIFFERENT] == []
+
+
+def test_file_that_the_kernel_forgets_during_its_verification_is_no_mismatch(tmp_path: Path) -> None:
+    with create_environment(tmp_path, compare_limit=1 << 20, **NEVER_DROPPED) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        (n1.path / "large").write_bytes(os.urandom(30 << 20))
+        n1.send(Verify())
+        wait_until(lambda: _status(n1).bytes_done > 0, "it is inside the file", n1)
+        mount.remount(str(n1.path))  # This evicts the unused inodes.
+        _configure(n1, compare_limit=0)
+        wait_until(lambda: any(event.verdict for event in n1.events), "it ends", n1)
+        assert compat.REPLICA_SAME in n1.event_log()
