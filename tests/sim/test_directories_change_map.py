@@ -238,3 +238,33 @@ def test_receiver_of_an_earlier_release_gets_only_messages_that_it_knows(
         run_simulation(seed, 30)
     assert any(isinstance(message, CompareBlock) for message in sent)
     assert not any(isinstance(message, PartialListing | CompareParts | messages.ReadAheadRequest) for message in sent)
+
+
+def test_small_directory_with_many_temporary_names_is_listed_instead(sent: list[ToReceiver]) -> None:
+    world = _filled_world()
+    world.nodes["n2"].crash()
+    for number in range(18):
+        world.create(f"d/temporary{number}")
+        world.remove(f"d/temporary{number}")
+    sent.clear()
+    assert _rejoin(world, "n2")
+    assert not any(isinstance(message, PartialListing) for message in sent)
+
+
+def test_file_that_is_removed_before_its_turn_causes_no_search(sent: list[ToReceiver]) -> None:
+    """The consumer of a queue renames and removes files that the replica has not received yet."""
+    world = _filled_world()
+    world.nodes["n2"].crash()
+    world.create("d/job")
+    world.nodes["n1"].disk.read_seconds = 1.0
+    sent.clear()
+    world.nodes["n2"].boot()
+    deadline = world.clock.now + 10
+    while not any(isinstance(message, messages.StartResync) for message in sent):
+        assert world.clock.step() < deadline
+    for endpoint in world.endpoints:
+        endpoint.stalled_until = world.clock.now + 1
+    world.rename("d/job", "d/taken")
+    world.remove("d/taken")
+    assert _rejoin(world, "n2")
+    assert not any(isinstance(message, Listing) for message in sent)

@@ -104,6 +104,14 @@ class VirtualRoot:
             return [name for id, (name, _) in self._roots.items() if id not in self._hidden]
         return self._store_with_object(directory).list_names(directory, directories_only)
 
+    def is_deleted(self, id: ObjectId) -> bool:
+        return any(disk.is_deleted(id) for disk in self._disks)
+
+    def estimate_name_count(self, directory: ObjectId) -> int:
+        if directory == ROOT:
+            return len(self._roots)
+        return self._store_with_object(directory).estimate_name_count(directory)
+
     def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
         if directory == ROOT:
             return [name for name in names if name in self.list_names(ROOT)]

@@ -7,7 +7,7 @@ changes that precede it. Whatever the other replica cannot apply yet is repeated
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
@@ -71,6 +71,8 @@ from hasys.directories.protocol.storage_interfaces import (
 )
 from hasys.directories.protocol.verification_mismatches import MISMATCH_MARKER
 
+MAX_REMEMBERED_DELETIONS = 1 << 16
+"""More than an application deletes while the report of a failed change is on its way."""
 ERROR_DISPLAY_SECONDS = 30.0
 """How long the status shows the last error of a resync."""
 
@@ -147,6 +149,8 @@ class ResyncSender:
         self._on_ready = options.on_ready
         self._active: dict[ObjectId, DirectoryScan] = {}
         """The directories that have unread names or unfinished work."""
+        self._deleted: OrderedDict[ObjectId, None] = OrderedDict()
+        """The objects that the application has deleted recently."""
         self._filled: set[ObjectId] = set()
         self._chunks: deque[tuple[EntryChunk, PendingRead]] = deque()
         """The chunks that the other replica has replied to, or that need no reply, with the read of their files."""
@@ -324,6 +328,10 @@ class ResyncSender:
         """Decide which names of a directory this pass needs."""
         changes = self._changes
         changed = changes.names(directory.id) if changes is not None and directory.compared else None
+        with suppress(ApplyError):
+            if changed and len(changed) > self._objects.estimate_name_count(directory.id):
+                self._distrust(directory.id)  # Most of these names were temporary, so a listing is shorter.
+                changed = None
         if self._full_scan or (directory.compared and changed is None):
             return NameSelection()
         directory.partial = directory.compared
@@ -571,6 +579,8 @@ class ResyncSender:
         self._since_failure = 0.0
         is_extensive = any(record.extent_count >= ALL_EXTENTS and not record.first_extent for record in records)
         for record in records:
+            if record.id in self._deleted:
+                continue  # Its removal is in the stream, and a search of the whole tree would not find it.
             if is_extensive:
                 self._distrust(record.id)
             try:
@@ -607,6 +617,11 @@ class ResyncSender:
             parent = intent_cache.build_record(self._objects, change.parent)
             ancestors = () if parent.id == ROOT else (*parent.ancestors, parent.id)
             self._moved[change.id] = IntentRecord(change.id, ancestors, hard_linked=True, name=change.name)
+        lost_name = change.id if type(change) is Removed else change.replaced if type(change) is Renamed else b""
+        if lost_name and self._objects.is_deleted(lost_name):
+            self._deleted[lost_name] = None
+            if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
+                self._deleted.popitem(last=False)
 
     def on_rename(self, change: Renamed) -> None:
         """Make sure that a concurrent rename does not move unprocessed objects into a part that is already done."""

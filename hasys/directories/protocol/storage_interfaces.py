@@ -134,6 +134,12 @@ class ObjectStore(Protocol):
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         """Return the names in a directory, excluding the replica's private files."""
 
+    def is_deleted(self, id: ObjectId) -> bool:
+        """Return whether a located object has lost its last name. Unlike :meth:`location`, it never searches."""
+
+    def estimate_name_count(self, directory: ObjectId) -> int:
+        """Return roughly how many names a located directory has, without listing it. Raises :class:`ApplyError`."""
+
     def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
         """Return those of the names that :meth:`list_names` would return, without listing the directory."""
 

@@ -61,6 +61,8 @@ DISK_ERROR_PREFIX = "the disk answers"
 """The start of the message for an operation that failed because of the replica's disk."""
 DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
 """The errors that indicate a failed disk rather than an invalid change. 117 (EUCLEAN) means a corrupt file system."""
+_MIN_ENTRY_BYTES = 16
+"""About what a short name adds to the size of a directory on ext4, XFS and btrfs."""
 
 
 class DiskStore:
@@ -145,6 +147,13 @@ class DiskStore:
         parent = self._require_node(directory)
         with self._translating_errors():
             return self._bulk.list_names(parent, directories_only)
+
+    def is_deleted(self, id: ObjectId) -> bool:
+        return id in self.tree.ids and self.tree.ids[id].name is None
+
+    def estimate_name_count(self, directory: ObjectId) -> int:
+        with self._translating_errors():
+            return self.tree.stat(self._require_node(directory)).st_size // _MIN_ENTRY_BYTES
 
     def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
         parent = self._require_node(directory)

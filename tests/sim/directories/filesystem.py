@@ -307,6 +307,12 @@ class FakeObjectStore:
         inodes, children = self.disk.tree.inodes, self._names(directory)
         return [name for name, number in children.items() if not directories_only or S_ISDIR(inodes[number].mode)]
 
+    def is_deleted(self, id: ObjectId) -> bool:
+        return id in self._open_objects and self.location(id) is None
+
+    def estimate_name_count(self, directory: ObjectId) -> int:
+        return 2 * len(self._names(directory))
+
     def existing_names(self, directory: ObjectId, names: Iterable[bytes]) -> Sequence[bytes]:
         children = self._names(directory)
         return [name for name in names if name in children]
