@@ -206,18 +206,18 @@ take_over_on_same_timeline = _patcher(in_sync_set, "_apply_become_primary", _beg
 """Makes ``alone-allowed`` behave as ``gateway`` does when its assumption is violated."""
 
 TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
-    "a standalone node marks the arbiter disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
-    "a dropped replica is notified first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
-    "a node that wrote alone leaves the timeline": (ALONE_ALLOWED, 11, _keep_diverged_replica_on_timeline),
+    "a standalone node marks the arbiter disk first": (ARBITER, 29, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
+    "a dropped replica is notified first": (ALONE_ALLOWED, 23, _patcher(FakeAgent, "settle", _skip_settle)),
+    "a node that wrote alone leaves the timeline": (ALONE_ALLOWED, 23, _keep_diverged_replica_on_timeline),
     "the report of the node that has the group prevails": (
         ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_reported_set", _accept_report_from_any_node),
     ),
     "a standalone decision expires when the stored record advances": (
-        ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_in_sync_set", _always_prefer_newer_generation),
+        ALONE_ALLOWED, 23, _patcher(ReplicaMetadata, "newest_in_sync_set", _always_prefer_newer_generation),
     ),
-    "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 26, _allow_inconsistent_primary),
+    "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 37, _allow_inconsistent_primary),
     "only a complete replica overwrites another": (
-        ALONE_ALLOWED, 18, _patcher(receiver_session, "_primary_has_all_writes", lambda *_: True),
+        ALONE_ALLOWED, 23, _patcher(receiver_session, "_primary_has_all_writes", lambda *_: True),
     ),
 }  # fmt: skip
 """Mutations for two nodes that may each continue without quorum, with the policy and a seed that detects each."""
@@ -260,15 +260,15 @@ SCRIPTED_MUTATIONS = {
 ``tests/sim/test_directories_regressions.py`` has scripted tests for them.
 """
 SEEDS = {
-    "a replica that may have been added is required": 24,
-    "an unknown outcome is settled by a write": 18,
-    "a returning member must be identical": 10,
-    "the write-intent logs of both sides count": 2,
-    "a checkpoint is durable only after the sync": 20,
-    "a resync ends with a sync": 2,
-    "a replica that cannot apply a change leaves the set": 9,
+    "a replica that may have been added is required": 33,
+    "an unknown outcome is settled by a write": 19,
+    "a returning member must be identical": 11,
+    "the write-intent logs of both sides count": 114,
+    "a checkpoint is durable only after the sync": 26,
+    "a resync ends with a sync": 5,
+    "a replica that cannot apply a change leaves the set": 11,
     "nothing is acknowledged before the store's response": 4,
-    "only one process accesses a replica": 9,
-    "two nodes: no primary starts before the previous one returns the set": 498,
+    "only one process accesses a replica": 11,
+    "two nodes: no primary starts before the previous one returns the set": 576,
 }
 """The first seed to try for each mutation. It detected the mutation when the entry was added."""
