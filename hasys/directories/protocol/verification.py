@@ -101,6 +101,8 @@ class Verifier:
         self.read_error: tuple[bytes, str] | None = None
         """The path and the error of the last object that the primary could not read, and so has skipped."""
         self.listing_size = LISTING_SIZE
+        self._chunk_size = LISTING_SIZE
+        """The number of names that were last read ahead. ``listing_size`` may grow before they are listed."""
         self.is_complete = False
         """Whether the last object has been reached."""
         self._objects = objects
@@ -228,7 +230,8 @@ class Verifier:
         return True
 
     def _read_entries_ahead(self, id: ObjectId, names: list[bytes], start: bytes) -> PendingRead:
-        chunk = names[-self.listing_size :][::-1]
+        self._chunk_size = self.listing_size
+        chunk = names[-self._chunk_size :][::-1]
         return self._read_ahead.entries(id, chunk, with_data=chunk[-1] >= start, remote=True)
 
     def _take_entries(self, id: ObjectId, names: list[bytes], start: bytes) -> Sequence[DirEntry] | None:
@@ -238,8 +241,8 @@ class Verifier:
         the application may create it again in between.
         """
         depth = DigestDepth.NONE if names[-1] < start else DigestDepth.DATA
-        for end in range(len(names), len(names) - MAX_REMOVED_NAMES, -self.listing_size):
-            begin = max(0, end - self.listing_size)
+        for end in range(len(names), len(names) - MAX_REMOVED_NAMES, -self._chunk_size):
+            begin = max(0, end - self._chunk_size)
             entries = sorted(self._objects.entries(id, names[begin:end], depth), key=lambda entry: entry.name)
             if entries or not begin:
                 del names[names.index(entries[-1].name, begin) if begin else 0 :]

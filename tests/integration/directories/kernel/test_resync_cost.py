@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.directories.environment import Environment, create_environment, snapshot_tree
+from hasys.directories import control_protocol
+from tests.support.directories.environment import Environment, create_environment, snapshot_tree, wait_until
 from tests.support.directories.traffic import connection_bytes, disk_read_bytes
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -151,6 +152,13 @@ def test_cold_data_is_read_outside_the_event_loop(tmp_path: Path) -> None:
         n2.proxy.plug_in()
         env.wait_in_sync(n1, n2)
         assert disk_read_bytes(n2) - before >= 4 << 20
+        assert disk_read_bytes(n2, event_loop_only=True) - before < 1 << 20
+
+        before, total = disk_read_bytes(n2, event_loop_only=True), disk_read_bytes(n2)
+        n1.events.clear()
+        n1.send(control_protocol.Verify())
+        wait_until(lambda: any(event.verdict for event in n1.events), "the verification has ended", n1)
+        assert disk_read_bytes(n2) - total > 7 << 20
         assert disk_read_bytes(n2, event_loop_only=True) - before < 1 << 20
 
 
