@@ -193,7 +193,7 @@ def main() -> int:
     parser.add_argument("--files", type=int, default=3000, help="the smaller number of cached files")
     parser.add_argument("--runs", type=int, default=3, help="measurements for each row")
     parser.add_argument("--only", action="append", choices=PARTS, help="default: all parts")
-    parser.add_argument("--policy", help="use two nodes with this policy and no witness")
+    parser.add_argument("--policy", choices=["alone-allowed"], help="use two nodes with this policy and no witness")
     args = parser.parse_args()
     if reason := missing():
         parser.error(reason)
