@@ -26,7 +26,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.failover import describe_host, format_table
-from hasys.lab.cluster import application_manifest, group_manifest
+from hasys.lab.cluster import application_manifest, group_manifest, group_of
+from hasys.lab.feed import Status
 from hasys.lab.lab import missing
 from hasys.lab.shell import until
 from tests.support.lab.faults import machines
@@ -77,7 +78,8 @@ class Scenario:
 
     def _settle(self) -> None:
         self._set_speed(0.0, float("inf"))
-        self.active = self._cluster.settle(GROUP, timeout=TIMEOUT_SECONDS)
+        self.active = self._cluster.settle(GROUP, redundant=bool(self._cluster.witness), timeout=TIMEOUT_SECONDS)
+        self._cluster.wait_now(_is_in_sync, TIMEOUT_SECONDS, "the replicas to be in sync")
         (self.standby,) = set(self._cluster.nodes) - {self.active}
 
     def _set_speed(self, latency: float, bytes_per_second: float) -> None:
@@ -148,6 +150,11 @@ class Scenario:
         yield
 
 
+def _is_in_sync(status: Status) -> bool:
+    resources = group_of(status, GROUP)["resources"]
+    return {copy["state"] for resource in resources for copy in resource.get("copies", ())} == {"Writing", "InStep"}
+
+
 def measure_parts(scenario: Scenario, args: argparse.Namespace) -> list[list[str]]:
     """Return the rows of the table. Each ratio refers to the plain switchover or failover above it."""
     rows: list[list[str]] = []
@@ -165,7 +172,7 @@ def measure_parts(scenario: Scenario, args: argparse.Namespace) -> list[list[str
         print(*rows[-1], sep=", ", file=sys.stderr)
         return pause
 
-    parts = args.only or PARTS
+    parts = args.only or (PARTS[:-1] if args.policy else PARTS)  # Without a witness, no failover is automatic.
     plain = add("switchover", scenario.switch_over)
     cases = itertools.product((False, True), ("active", "standby"), (args.megabytes, 10 * args.megabytes))
     for keeps_writing, role, size in cases if "unrelated" in parts else ():
@@ -193,7 +200,7 @@ def main() -> int:
     parser.add_argument("--files", type=int, default=3000, help="the smaller number of cached files")
     parser.add_argument("--runs", type=int, default=3, help="measurements for each row")
     parser.add_argument("--only", action="append", choices=PARTS, help="default: all parts")
-    parser.add_argument("--policy", choices=["alone-allowed"], help="use two nodes with this policy and no witness")
+    parser.add_argument("--policy", choices=["safe"], help="use two nodes with this policy and no witness")
     args = parser.parse_args()
     if reason := missing():
         parser.error(reason)
