@@ -89,9 +89,16 @@ class JobDeadline(Deadline):
                 status = await self._query_unit()
                 if self._follow_timer(status):
                     progress = progress or msg("systemd_unit.extended", "the service has asked systemd for more time")
+                elif not progress and self._awaits_stop_timer(status):
+                    # The group's limit may end before an extension can show. This deadline itself must not move.
+                    self._on_progress(msg("systemd_unit.awaiting_stop", "waiting for the service to stop"))
                 if progress and status["StatusText"]:
                     return join_texts(": ", (progress, program_output(status["StatusText"][:_MAX_STATUS_LENGTH])))
         return progress
+
+    def _awaits_stop_timer(self, status: UnitStatus) -> bool:
+        """Return whether systemd's timer has yet to tell a long stop from a hung one."""
+        return self.has_yielded and status["ActiveState"] == "deactivating" and status["Result"] != "timeout"
 
     def _follow_timer(self, status: UnitStatus) -> bool:
         """Keep the deadline behind systemd's timer, and return whether the service has extended that timer."""

@@ -155,7 +155,7 @@ def test_service_gets_the_time_that_it_requests_from_systemd(cluster: Cluster) -
     for node, seconds in (("n1", 30), ("n2", 0)):
         shell(cluster, f"cat >/opt/service.py; echo {seconds} >/run/seconds", node, NOTIFYING_SERVICE)
         shell(cluster, "cat >/etc/systemd/system/app.service; systemctl daemon-reload", node, unit)
-    cluster.apply(MANIFEST.format(group="app", unit="app.service", start=4, limit=16))
+    cluster.apply(MANIFEST.format(group="app", unit="app.service", start=4, limit=6))
     wait_for_progress(cluster, "app", "Starting", "systemd_unit.extended")
     assert "recovering" in cluster.hasys("status")
     cluster.wait_running("app", "n1", 60)

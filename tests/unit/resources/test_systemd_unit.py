@@ -43,7 +43,7 @@ class FakeSystemd:
         self.node_properties = {"Id": NODE_UNIT, "ActiveState": "active"}
         self.others: dict[str, dict[str, str]] = {}
         """The properties of further units."""
-        self.unresponsive = self.skips_start = self.reload_fails = False
+        self.unresponsive = self.skips_start = self.reload_fails = self.stop_hangs = False
         self.latency = 0.0
         """The seconds that each answer takes."""
         self.hanging_starts = 0
@@ -88,6 +88,10 @@ class FakeSystemd:
             await anyio.sleep_forever()
         elif args[0] == "start" and not self.skips_start:
             self.set_unit_state("active", "running")
+        elif args[0] == "stop" and self.stop_hangs:
+            self.stop_hangs = False
+            self.properties |= {"ActiveState": "deactivating", "SubState": "stop-sigterm"}
+            await anyio.sleep_forever()
         elif args[0] in ("stop", "kill"):
             self.set_unit_state("inactive", "dead")
         return 0, ""
@@ -591,3 +595,25 @@ async def test_start_lasts_as_long_as_systemd_extends_it(
             harness.systemd.properties["Result"] = "timeout"
         await anyio.sleep(4)
         assert harness.starts == 2
+
+
+@pytest.mark.parametrize(
+    ("access", "limit", "holds_leader"),
+    [("main", "1min 30s", True), ("main", "infinity", False), ("none", "1min 30s", False)],
+)
+async def test_leader_waits_until_a_stop_can_show_its_extension(
+    tmp_path: Path, access: str, limit: str, holds_leader: bool
+) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.properties.update(NotifyAccess=access, TimeoutStopUSec=limit)
+    harness.systemd.stop_hangs = True
+    harness.driver.set_state(State.STOPPING)
+    began = anyio.current_time()
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(lambda: harness.driver.stop(force=False))
+        for _ in range(8):
+            before = harness.driver.condition.progress
+            await anyio.sleep(11)
+            assert (harness.driver.condition.progress > before) == holds_leader
+        harness.systemd.properties["Result"] = "timeout"
+    assert anyio.current_time() - began == pytest.approx(90, abs=3), "a hung unit gains no time"
