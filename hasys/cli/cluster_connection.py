@@ -93,7 +93,7 @@ class DurationParam(click.ParamType[float]):
 
 def relax_default_timeout(ctx: click.Context, param: click.Parameter, value: float) -> float:
     """Let a long start or stop outlast the default timeout. One that the user has given stays a fixed limit."""
-    is_default = ctx.get_parameter_source("timeout") in (None, click.core.ParameterSource.DEFAULT)
+    is_default = ctx.get_parameter_source(param.name or "") in (None, click.core.ParameterSource.DEFAULT)
     return IdleTimeout(value) if is_default else value
 
 

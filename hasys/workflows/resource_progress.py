@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
@@ -62,10 +62,33 @@ async def timeout_unless_progressing(
 
     The resources that count are those of ``groups`` and those on ``node``.
     """
+
+    def extend() -> None:
+        if not deadline.expired():
+            deadline.reschedule(max(deadline.when() or 0.0, asyncio.get_running_loop().time() + timeout))
+
+    async with (
+        asyncio.timeout(timeout) as deadline,
+        watching_progress(cluster, timeout, groups, extend, node=node, on_progress=on_progress),
+    ):
+        yield deadline
+
+
+@asynccontextmanager
+async def watching_progress(
+    cluster: Client,
+    timeout: float,
+    groups: Collection[str],
+    extend: Callable[[], None],
+    *,
+    node: str = "",
+    on_progress: ProgressCallback = ignore_progress,
+) -> AsyncIterator[None]:
+    """If ``timeout`` is an :class:`IdleTimeout`, call ``extend`` at each progress in ``groups`` or on ``node``."""
     clock = asyncio.get_running_loop().time
     counters: dict[Ref, int] = {}
 
-    async def follow(deadline: asyncio.Timeout) -> None:
+    async def follow() -> None:
         report_at = clock()
         async for response in cluster.watch(list(RESOURCE_KINDS)):
             for obj in (change.object for change in response.changes if change.object.WhichOneof("kind")):
@@ -74,23 +97,22 @@ async def timeout_unless_progressing(
                 ref, status = ref_of(obj), resource.status
                 previous, counters[ref] = counters.get(ref), status.progress
                 is_awaited = ref.group in groups or farm_of(ref.group) in groups or status.node == node
-                if status.progress in (0, previous) or not is_awaited or deadline.expired():
+                if status.progress in (0, previous) or not is_awaited:
                     continue
-                deadline.reschedule(max(deadline.when() or 0.0, clock() + timeout))
+                extend()
                 if clock() >= report_at:
                     report_at = clock() + REPORT_SECONDS
                     state = msg("object_wait.state", "{ref} is {state}", ref=ref, state=status.state)
                     on_progress(concat(state, ": ", get_prose(status, "message")) if status.message else state)
 
-    async def keep_following(deadline: asyncio.Timeout) -> None:
+    async def keep_following() -> None:
         while isinstance(timeout, IdleTimeout):
             await asyncio.sleep(WATCH_DELAY_SECONDS)
             with suppress(HasysError):  # The wait itself reports an outage.
-                await follow(deadline)
+                await follow()
 
-    async with asyncio.timeout(timeout) as deadline:
-        task = asyncio.create_task(keep_following(deadline))
-        try:
-            yield deadline
-        finally:
-            task.cancel()
+    task = asyncio.create_task(keep_following())
+    try:
+        yield
+    finally:
+        task.cancel()

@@ -7,13 +7,14 @@ from collections.abc import Iterator
 import click
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
+from hasys.cli.cluster_connection import DurationParam, relax_default_timeout, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.difference_warnings import format_warning
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.timing import format_seconds
+from hasys.util.commands import IdleTimeout
 from hasys.workflows.sites.switchover import (
     FIRST_SITE_LABEL,
     STOP_TIMEOUT_SECONDS,
@@ -30,9 +31,11 @@ from hasys.workflows.sites.switchover import (
     "--stop-time",
     type=DurationParam(),
     default=format_seconds(STOP_TIMEOUT_SECONDS),
+    callback=relax_default_timeout,
     show_default=True,
     metavar="DURATION",
-    help="How long the groups may take to stop. If they take longer, they start again where they were.",
+    help="How long the groups may take to stop. If they take longer, they start again where they were. "
+    "The default is extended while a stop makes progress.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("5m", "until everything is running at SITE")
@@ -58,6 +61,8 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
         ),
         err=True,
     )
+    if isinstance(stop_time, IdleTimeout):
+        echo(msg("cli_site_move.stop_extended", "A stop that makes progress extends this limit."), err=True)
     if not yes:
         click.confirm(
             translate(msg("cli_site_move.confirm", "Move the cluster to {site}", site=site_name), err=True),

@@ -14,12 +14,13 @@ from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
+from hasys.util.commands import IdleTimeout
 from hasys.util.waiting import Attempts, poll_async, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import wait_for_stop
+from hasys.workflows.operations import run_operation_or_raise, wait_for_stop
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
-from hasys.workflows.resource_progress import timeout_unless_progressing
+from hasys.workflows.resource_progress import timeout_unless_progressing, watching_progress
 from hasys.workflows.tracking import TrackedCommand, track_command
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ _READY_TIMEOUT_SECONDS = 10.0
 """Time limit for a site to become ready. The site may have only just come online."""
 _AUTO_RESTART_MARGIN_SECONDS = 30.0
 """The groups restart automatically this long after the stop time, unless they were started earlier."""
-STOP_TIMEOUT_SECONDS = 120.0
+STOP_TIMEOUT_SECONDS = IdleTimeout(120.0)
 FIRST_SITE_LABEL = msg("site_switchover.first_site", "the first site")
 
 
@@ -85,7 +86,7 @@ async def execute_site_switchover(
     names = [group.name for group in groups]
     # A repeated move is no remedy: it cannot bring the replicas of stopped groups in sync.
     async with _track(cluster, names, "hasys site move", "; ".join(f"hasys start {name}" for name in names)):
-        await _stop_groups_and_move_leadership(cluster, target.name, names, stop_timeout)
+        await _stop_groups_and_move_leadership(cluster, target.name, names, stop_timeout, on_progress)
         on_progress(
             msg(
                 "site_switchover.now_primary",
@@ -163,41 +164,56 @@ async def plan_site_switchover(cluster: Client, site: str) -> SiteSwitchoverPlan
 
 
 async def _stop_groups_and_move_leadership(
-    cluster: Client, target: str, names: Sequence[str], stop_timeout: float
+    cluster: Client, target: str, names: Sequence[str], stop_timeout: float, on_progress: ProgressCallback
 ) -> None:
     """Stop the groups and move the leadership to ``target``.
 
     Each stop has a time limit, so the groups run again even if this client disappears. Raises ``Refused`` if the move
-    did not happen in time, after starting the groups again.
+    did not happen in time, after starting the groups again. Progress renews an ``IdleTimeout`` and those limits.
     """
     stopped, clock = list[str](), asyncio.get_running_loop().time
     deadline = clock() + stop_timeout
-    retry_deadline = deadline + _AUTO_RESTART_MARGIN_SECONDS
+    renewed_at, progress = clock(), asyncio.Event()
+    lasts = stop_timeout + _AUTO_RESTART_MARGIN_SECONDS
     try:
         for name in names:
-            spec = pb.OperationSpec(
-                type=pb.OperationSpec.Stop,
-                group=name,
-                reason=msg("site_switchover.stop_reason", "switchover to another site"),
-            )
-            spec.lasts.CopyFrom(duration(stop_timeout + _AUTO_RESTART_MARGIN_SECONDS))
             stopped.append(name)
-            await cluster.create_operation(spec)
-        while (obstacles := await _request_site_switchover(cluster, target, clock() < retry_deadline)) != "":
-            if await _are_all_stopped(cluster, names):  # No replica catches up now, so waiting only extends the outage.
-                deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
-            if clock() >= deadline and obstacles is not None:
-                raise Refused(
-                    msg(
-                        "site_switchover.rolled_back",
-                        "nothing was moved, and the groups are restarting on their previous nodes: {reason}",
-                        reason=obstacles,
+            await cluster.create_operation(_timed_stop(name, lasts))
+        async with watching_progress(cluster, stop_timeout, names, progress.set, on_progress=on_progress):
+            while (obstacles := await _request_site_switchover(cluster, target, clock() < renewed_at + lasts)) != "":
+                if await _are_all_stopped(cluster, names):  # No replica catches up now: waiting extends the outage.
+                    deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
+                elif obstacles and progress.is_set() and (now := clock()) >= renewed_at + stop_timeout / 2:
+                    progress.clear()
+                    await _renew_stops(cluster, names, lasts)
+                    renewed_at, deadline = now, now + stop_timeout
+                if clock() >= deadline and obstacles is not None:
+                    raise Refused(
+                        msg(
+                            "site_switchover.rolled_back",
+                            "nothing was moved, and the groups are restarting on their previous nodes: {reason}",
+                            reason=obstacles,
+                        )
                     )
-                )
-            await asyncio.sleep(_POLL_SECONDS)
+                await asyncio.sleep(_POLL_SECONDS)
     except BaseException:
         await restart_groups(cluster, stopped, deadline)
         raise
+
+
+def _timed_stop(group: str, seconds: float) -> pb.OperationSpec:
+    reason = msg("site_switchover.stop_reason", "switchover to another site")
+    return pb.OperationSpec(type=pb.OperationSpec.Stop, group=group, reason=reason, lasts=duration(seconds))
+
+
+async def _renew_stops(cluster: Client, names: Sequence[str], seconds: float) -> None:
+    """Keep the groups stopped for another ``seconds``, except those that an operator has started meanwhile.
+
+    Each renewal is awaited, because one that took effect after the move would stop its group at the new site.
+    """
+    for group in (await cluster.status()).groups:
+        if group.name in names and group.stopped:
+            await run_operation_or_raise(cluster, _timed_stop(group.name, seconds), _AUTO_RESTART_MARGIN_SECONDS)
 
 
 async def _are_all_stopped(cluster: Client, names: Sequence[str]) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -173,6 +175,37 @@ def test_a25_site_switchover_is_rolled_back_when_group_does_not_stop_in_time(lab
         cluster.hasys("site", "move", "busan", "--yes", "--stop-time", "2s", timeout=60.0)
     cluster.wait(lambda s: not runs(s, GROUP, "n1"), 30, "the group to stop")
     cluster.wait(lambda s: runs(s, GROUP, "n1"), 60, "the group to run on n1 again")
+
+
+SLOW_DATABASE = """
+import os, sys, time
+from pathlib import Path
+
+directory = Path(sys.argv[1])
+if not os.fork():
+    while (directory / "flushed").exists() or not (directory / "stop").exists():
+        time.sleep(0.5)
+    for _ in range(320):
+        (directory / "data").write_bytes(bytes(200_000))
+        time.sleep(0.5)
+    (directory / "flushed").touch()
+"""
+
+
+@pytest.mark.timeout(400)
+def test_a25_site_switchover_waits_for_a_stop_that_makes_progress(lab: Lab) -> None:
+    """The stop outlasts the default stop time, and the time after which the groups would restart by themselves."""
+    cluster, directory = start_two_sites(lab), lab.record.data
+    spec = {
+        "start": [sys.executable, "-c", SLOW_DATABASE, str(directory)],
+        "stop": ["sh", "-c", 'cd "$0"; touch stop; until test -e flushed; do sleep 1; done', str(directory)],
+    }
+    database = {"apiVersion": "hasys/v1", "kind": "Database", "metadata": {"name": "db", "group": "slow"}, "spec": spec}
+    cluster.apply(f"{group_manifest('slow', {'n1': 100, 'dr1': 0})}\n---\n{json.dumps(database)}")
+    cluster.wait_running("slow", "n1")
+    cluster.hasys("site", "move", "busan", "--yes", timeout=260.0)
+    assert (directory / "flushed").exists()
+    cluster.wait(lambda s: runs(s, GROUP, "dr1") and runs(s, "slow", "dr1"), 30, "both groups to run on dr1")
 
 
 def test_a25_primary_site_is_recovered_when_target_is_lost_during_switchover(lab: Lab) -> None:

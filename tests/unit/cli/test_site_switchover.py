@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
+from collections.abc import AsyncIterator
 from typing import cast
 
 import pytest
 
+from hasys.api.schema.kinds import wrap
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.commands.site_move import _describe_plan
 from hasys.model.errors import Refused
@@ -15,6 +18,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.sites import switchover
 from tests.proofs import proves
 from tests.support.cli import virtual_time
+from tests.support.cli.fake_cluster import web_ip
 from tests.support.messages import has_message, pattern
 
 pytestmark = proves("A25")
@@ -42,9 +46,13 @@ class FakeLeader:
     async def list(self, kind: str, group: str = "") -> api.ListResponse:
         return api.ListResponse()
 
-    async def create_operation(self, spec: pb.OperationSpec) -> None:
+    async def watch(self, _kinds: object) -> AsyncIterator[api.WatchResponse]:
+        yield api.WatchResponse()
+
+    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
         self.operations.append((pb.OperationSpec.Type.Name(spec.type), spec.group, virtual_time.now()))
         self._phase = "Stopped" if spec.type == pb.OperationSpec.Stop else "Running"
+        return pb.Operation(status={"state": "Succeeded"})
 
     async def move_site(self, _to: str, *, plan: bool = False, prepare: bool = False) -> api.MoveSiteResponse:
         if plan:
@@ -57,13 +65,43 @@ class FakeLeader:
         return api.MoveSiteResponse()
 
 
-def run_site_move(leader: FakeLeader) -> None:
+class SlowStopLeader(FakeLeader):
+    """A leader whose group db stops at once, while web needs an hour and makes progress until ``hangs_at``."""
+
+    def __init__(self, hangs_at: float) -> None:
+        super().__init__(in_sync_at=0.0)
+        self._hangs_at, self._starts_at = hangs_at, dict[str, float]()
+
+    async def status(self) -> api.StatusResponse:
+        status = await super().status()
+        is_stopped = status.groups[0].stopped = self._phase == "Stopped"
+        status.groups.add(name="web", phase="Stopping" if is_stopped else "Running", stopped=is_stopped)
+        return status
+
+    async def watch(self, _kinds: object) -> AsyncIterator[api.WatchResponse]:
+        resource = web_ip("Stopping")
+        resource.status.progress = int(min(virtual_time.now(), self._hangs_at))
+        yield api.WatchResponse(changes=[api.Change(object=wrap(resource))])
+
+    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
+        self._starts_at[spec.group] = virtual_time.now() + spec.lasts.seconds
+        return await super().create_operation(spec)
+
+    async def move_site(self, _to: str, *, plan: bool = False, prepare: bool = False) -> api.MoveSiteResponse:
+        assert all(virtual_time.now() < time for time in self._starts_at.values()), "a timed stop has expired"
+        if self._starts_at and virtual_time.now() < 3600:
+            await asyncio.sleep(2)
+            return api.MoveSiteResponse(waits=["web"])
+        return await super().move_site(_to, plan=plan, prepare=prepare)
+
+
+def run_site_move(leader: FakeLeader, stop_timeout: float = switchover.STOP_TIMEOUT_SECONDS) -> None:
     async def run() -> None:
         cluster = cast(ClusterClient, leader)
         await switchover.execute_site_switchover(
             cluster,
             await switchover.plan_site_switchover(cluster, "busan"),
-            switchover.STOP_TIMEOUT_SECONDS,
+            stop_timeout,
             300.0,
         )
 
@@ -103,3 +141,20 @@ def test_plan_explains_a_destination_that_the_user_did_not_name(
     output = "\n".join(_describe_plan(switchover.SiteSwitchoverPlan(status, nodes[0], {"db": destination}), site))
     assert has_message(output, "cli_site_move.destination_rule") == explains_rule
     assert ("hasys switchover db --to n1" in output) == suggests_switchover
+
+
+def test_all_groups_stay_stopped_while_one_stop_makes_progress() -> None:
+    leader = SlowStopLeader(hangs_at=math.inf)
+    run_site_move(leader)
+    assert {kind for kind, _, _ in leader.operations} == {"Stop"}
+
+
+@pytest.mark.parametrize(
+    ("timeout", "earliest", "latest"), [(switchover.STOP_TIMEOUT_SECONDS, 1120, 1185), (120.0, 120, 125)]
+)
+def test_move_is_cancelled_by_a_hung_stop_or_an_explicit_limit(timeout: float, earliest: int, latest: int) -> None:
+    leader = SlowStopLeader(hangs_at=1000)
+    with pytest.raises(Refused, match=pattern("site_switchover.rolled_back")):
+        run_site_move(leader, timeout)
+    kind, _, time = leader.operations[-1]
+    assert (kind, earliest <= time <= latest) == ("Start", True)

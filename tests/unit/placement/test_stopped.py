@@ -19,7 +19,7 @@ WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupReco
 STOPPED = GroupRecord(Assignment(epoch=4, cause="stop by kim", stopped=True, last_node="n1"), reason="stop by kim")
 
 
-def decide_operation(kind: OperationType, group: Group, actor: str = "kim", **spec: str) -> DecisionSummary:
+def decide_operation(kind: OperationType, group: Group, actor: str = "kim", **spec: object) -> DecisionSummary:
     nodes = {name: make_node(name, NOW) for name in ("n1", "n2")}
     operation = Operation("op", kind, "web", actor=actor, since=NOW, **spec)  # type: ignore[arg-type]
     return decide(
@@ -90,3 +90,13 @@ def test_start_without_eligible_node_fails_with_reason_and_stays_stopped() -> No
         "placement.no_node_can_run", group="web", reason="n9: " + english("placement.unknown_node")
     )
     assert "web" not in decision.groups
+
+
+@pytest.mark.parametrize(
+    ("starts_at", "actor", "until", "expected"),
+    [(900, "kim", 960, 960), (900, "kim", 800, 900), (900, "lee", 960, 900), (0, "kim", 960, 0)],
+)
+def test_only_its_repetition_extends_a_timed_stop(starts_at: int, actor: str, until: int, expected: int) -> None:
+    stopped = with_changes(WEB, record=replace(STOPPED, starts_at=starts_at))
+    decision = decide_operation(OperationType.STOP, stopped, actor, until=until)
+    assert decision.groups.get("web", stopped.record).starts_at == expected
