@@ -89,6 +89,11 @@ class DiskProbe:
         self._meter = disk_work.WorkMeter()
         self._is_connected = False
 
+    @property
+    def transferred(self) -> int:
+        """The bytes that were read or written since the first call."""
+        return self._meter.transferred
+
     async def __call__(self) -> str:
         if not (pids := self._cgroup.pids()):
             return ""

@@ -2939,11 +2939,14 @@ class PostgreSQLReplica(_message.Message):
     SLOTS_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
+    REBUILD_BYTES_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
     """The byte position up to which the WAL is on disk."""
     version: _builtins.str
     """The version of the running server, such as 15.8."""
+    rebuild_bytes: _builtins.int
+    """The bytes that a running clone or rewind has read or written. From cluster level 32."""
     @_builtins.property
     def archiver(self) -> Global___PostgreSQLArchiver: ...
     @_builtins.property
@@ -2976,10 +2979,11 @@ class PostgreSQLReplica(_message.Message):
         slots: _abc.Iterable[Global___PostgreSQLSlot] | None = ...,
         backup: Global___PostgreSQLBackupStatus | None = ...,
         restore: Global___PostgreSQLRestore | None = ...,
+        rebuild_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

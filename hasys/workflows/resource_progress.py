@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
@@ -32,9 +32,10 @@ class ResyncWatch:
     def __init__(self, node: str, timeout: float) -> None:
         self._node, self._timeout = node, timeout
         self._remaining: dict[tuple[str, str], int] = {}
+        self._best: dict[tuple[str, ...], int] = {}
 
     def extend(self, attempts: Attempts, status: api.StatusResponse) -> None:
-        """Begin the timeout of ``attempts`` again if less remains to be sent than in the previous status."""
+        """Begin the timeout of ``attempts`` again if a replica has advanced since the previous status."""
         earlier, self._remaining = (
             self._remaining,
             {
@@ -46,8 +47,28 @@ class ResyncWatch:
             },
         )
         has_advanced = any(amount < earlier.get(key, 0) for key, amount in self._remaining.items())
+        # Only a new best counts, because a clone that keeps failing and a lag that goes up and down never end.
+        for key, score in self._score_databases_and_volumes(status):
+            if score > self._best.setdefault(key, score):
+                self._best[key], has_advanced = score, True
         if has_advanced and isinstance(self._timeout, IdleTimeout):
             attempts.end_in(self._timeout)
+
+    def _score_databases_and_volumes(self, status: api.StatusResponse) -> Iterator[tuple[tuple[str, ...], int]]:
+        """Yield a key for each transfer to the node, and a number that rises as the transfer advances."""
+        for group in status.groups:
+            for resource in group.resources:
+                for replica in (item for item in resource.database.replicas if item.node == self._node):
+                    key = group.name, resource.name, replica.state
+                    if replica.state in ("Copying", "Rewinding"):
+                        yield key, replica.details.rebuild_bytes
+                    elif replica.state != "InStep" and replica.lag.replay_bytes:
+                        yield key, -replica.lag.replay_bytes
+        for node in (item for item in status.nodes if item.name == self._node):
+            for uid, volume in node.figures.volumes.items():
+                yield from (
+                    ((uid, peer.name), -peer.out_of_sync) for peer in volume.peers if peer.state == "SyncTarget"
+                )
 
 
 @asynccontextmanager

@@ -23,6 +23,7 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
 )
+from hasys.resources.postgresql.rebuild_progress import reporting_progress
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore.replica_from_backup import restore_replica
@@ -67,12 +68,13 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
         args.append(f"--config-file={context.cluster.config}")
     else:  # Older versions would recover with the configuration in the data directory, which has none.
         await context.server.run_single_user("select 1;")
-    error = await context.server.run_tool(
-        "pg_rewind",
-        *args,
-        timeout=TOOL_TIMEOUT_SECONDS,
-        environment=remote_primary_queries.libpq_environment(context.password, context.cluster.version),
-    )
+    async with reporting_progress(context):
+        error = await context.server.run_tool(
+            "pg_rewind",
+            *args,
+            timeout=TOOL_TIMEOUT_SECONDS,
+            environment=remote_primary_queries.libpq_environment(context.password, context.cluster.version),
+        )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     if not error:
         await context.cluster.threads.run(former_primary_wal_archiver.mark_inherited_wal_archived, context.cluster)
@@ -130,6 +132,11 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
 
     ``PermanentError`` is raised only before anything is removed. The caller must have preserved the data.
     """
+    async with reporting_progress(context):
+        return await _replace_data(context, peer, primary, cause)
+
+
+async def _replace_data(context: ReplicaContext, peer: Peer, primary: UpstreamState, cause: str) -> str:
     message = msg(
         "postgresql.taking_base_backup", "taking a base backup from {node}: {cause}", node=peer.name, cause=cause
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from types import SimpleNamespace
 
 import anyio
@@ -45,4 +45,33 @@ async def test_wait_for_a_replica_lasts_while_its_resync_advances(timeout: float
     async for elapsed in (attempts := Attempts(timeout, 10)):
         replica.bytes_left = max(1, 5000 - round(elapsed))
         watch.extend(attempts, status)
+    assert attempts.elapsed == pytest.approx(waited)
+
+
+def with_database(state: str, node: str = "n2", **fields: object) -> api.StatusResponse:
+    replica = {"node": node, "state": state, **fields}
+    return api.StatusResponse(groups=[{"resources": [{"database": {"replicas": [replica]}}]}])
+
+
+def with_volume(state: str, out_of_sync: int, node: str = "n2") -> api.StatusResponse:
+    volume = {"peers": [{"state": state, "out_of_sync": out_of_sync}]}
+    return api.StatusResponse(nodes=[{"name": node, "figures": {"volumes": {"uid": volume}}}])
+
+
+@pytest.mark.parametrize(
+    ("status_at", "waited"),
+    [
+        pytest.param(lambda t: with_database("Copying", details={"rebuild_bytes": t}), 5600, id="clone"),
+        pytest.param(lambda t: with_database("Copying", details={"rebuild_bytes": t % 100}), 690, id="failing clone"),
+        pytest.param(lambda t: with_database("Copying", "n3", details={"rebuild_bytes": t}), 600, id="other clone"),
+        pytest.param(lambda t: with_database("Following", lag={"replay_bytes": 6000 - t}), 5600, id="catching up"),
+        pytest.param(lambda t: with_database("Following", lag={"replay_bytes": 9 + t % 20}), 600, id="steady lag"),
+        pytest.param(lambda t: with_volume("SyncTarget", 6000 - t), 5600, id="DRBD"),
+        pytest.param(lambda t: with_volume("SyncTarget", 6000 - t, "n3"), 600, id="other DRBD"),
+    ],
+)
+async def test_wait_follows_databases_and_volumes(status_at: Callable[[int], api.StatusResponse], waited: int) -> None:
+    watch = ResyncWatch("n2", IdleTimeout(600))
+    async for elapsed in (attempts := Attempts(600, 10)):
+        watch.extend(attempts, status_at(min(5000, round(elapsed))))
     assert attempts.elapsed == pytest.approx(waited)

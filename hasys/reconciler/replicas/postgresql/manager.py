@@ -559,6 +559,8 @@ class ManagedReplica(ReplicaRecordClient):
             status.history.CopyFrom(pb.DatabaseHistory(**asdict(self._history)))
         if self._replica is not None and self._context.cache.level >= cluster_level.POSTGRESQL_OPERATIONS:
             status.postgresql.CopyFrom(self._replica.details.merged())
+            if self._context.cache.level < cluster_level.LARGE_DATA:
+                status.postgresql.ClearField("rebuild_bytes")
             if self._context.cache.level < cluster_level.POSTGRESQL_COPIES and status.postgresql.HasField("backup"):
                 status.postgresql.backup.ClearField("highest_timeline")
                 status.postgresql.backup.ClearField("repository_unusable")

@@ -21,8 +21,10 @@ from hasys.resources.postgresql.backup.setup_checks import prepare_primary
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.postgresql.restore import installation, recovery
 from hasys.resources.postgresql.restore.staging_area import StagingArea
+from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.backup_helpers import Repository, report, write_segments
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry, query_data_dir
@@ -552,3 +554,23 @@ async def test_a_new_replica_comes_from_the_backup_or_else_from_the_primary() ->
         assert has_message(await _rebuild_standby(env), "postgresql.taking_base_backup")
         await fail_over(env)
         assert await env.primary.rows() == [0, 1, 2]
+
+
+@pytest.mark.deep
+async def test_a_clone_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.resources.postgresql.rebuild_progress.REPORT_SECONDS", 0.01)
+    async with database_with_backup() as (env, repository):
+        amounts, set_part = list[int](), ReplicaDetails.set
+
+        def record(details: ReplicaDetails, part: str, fields: pb.PostgreSQLReplica) -> None:
+            set_part(details, part, fields)
+            amounts.append(details.merged().rebuild_bytes)
+
+        monkeypatch.setattr(ReplicaDetails, "set", record)
+        for source in ("postgresql_restore.cloning", "postgresql.taking_base_backup"):
+            amounts.clear()
+            assert has_message(await _rebuild_standby(env), source)
+            assert max(amounts) > 1 << 20
+            assert env.sync_standby.replica.details.merged().rebuild_bytes == 0
+            for bundle in repository.path.glob("backup/*/*/bundle/*"):
+                await anyio.Path(bundle).write_bytes(b"damaged")
