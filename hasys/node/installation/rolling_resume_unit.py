@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
+from hasys.util.commands import IdleTimeout
 from hasys.util.files import PUBLIC_MODE, replace_file, sync_directory
 
 UNIT = "hasys-rolling.service"
@@ -16,7 +17,9 @@ _LINK = Path("multi-user.target.wants") / UNIT
 
 def install(context: Path, timeout: float) -> None:
     """Make the next boot continue the run of the cluster whose client settings are ``context``. Raises ``OSError``."""
-    arguments = ["--context", str(context.resolve()), "rolling", "--continue", "--timeout", f"{timeout:.0f}s"]
+    arguments = ["--context", str(context.resolve()), "rolling", "--continue"]
+    if not isinstance(timeout, IdleTimeout):  # As an option, the default would become a fixed limit.
+        arguments += ["--timeout", f"{timeout:.0f}s"]
     command = shlex.join([sys.executable, "-P", "-m", "hasys", *arguments]).replace("%", "%%")
     text = f"""\
 [Unit]
