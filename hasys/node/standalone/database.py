@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.standalone.units import RESTART, command_line, shell
+from hasys.node.standalone.units import DATABASE_TIMEOUT_SECONDS, RESTART, command_line, shell
 from hasys.resources.postgresql import control_data, unlogged_table_preservation
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
@@ -59,7 +59,8 @@ def render_service(cluster: PostgresCluster, *, has_backups: bool) -> Sequence[s
         f"ExecStartPre=+{shell(f'test -d {sockets} || install -d -m 2775 -o {shlex.quote(cluster.user)} {sockets}')}",
         f"ExecStart={command_line(cluster.program('postgres'), '-D', str(cluster.data), *options)}",
         f"ExecStartPost={shell(f'until {is_ready}; do kill -0 $MAINPID || exit 1; sleep 0.2; done')}",
-        "KillMode=mixed", "KillSignal=SIGINT", "TimeoutStartSec=infinity", "TimeoutStopSec=1h", *RESTART,
+        "KillMode=mixed", "KillSignal=SIGINT", "TimeoutStartSec=infinity", f"TimeoutStopSec={DATABASE_TIMEOUT_SECONDS}",
+        *RESTART,
     )  # fmt: skip
 
 

@@ -10,7 +10,7 @@ from graphlib import TopologicalSorter
 
 from hasys.api.schema.kinds import ref_of, unwrap_resource
 from hasys.api.schema.kinds.scheduled_jobs import list_timers
-from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration, duration_field_seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.model import scheduled_jobs
 from hasys.model.coded_messages import msg
@@ -27,7 +27,9 @@ DROP_IN_NAME = "zzz-hasys-standalone.conf"
 ENVIRONMENT_NAME = "environment"
 RESTART = ("Restart=always", "RestartSec=2s")
 JOB_TIMEOUT_SECONDS = 3900.0
-"""The longest wait for systemd. A database has an hour to stop. The job continues, and the command can be repeated."""
+"""The longest wait for systemd. The job continues, and the command can be repeated."""
+DATABASE_TIMEOUT_SECONDS = 24 * 3600
+"""Replaces a database's timeouts. No hasys process watches its progress, and no other server could take over."""
 _ONESHOT = ("Type=oneshot", "RemainAfterExit=yes")
 _NOTHING = (*_ONESHOT, "ExecStart=/bin/true")
 OCF_TIMEOUT_SECONDS = 600.0
@@ -186,12 +188,12 @@ def _render(obj: pb.Object, node: str, variables: dict[str, str]) -> Sequence[st
             start, stop = (
                 pb.Script(
                     command=argv,
-                    timeout=timeout,
+                    timeout=duration(DATABASE_TIMEOUT_SECONDS),
                     user=spec.user,
                     working_directory=spec.working_directory,
                     env=spec.env,
                 )
-                for argv, timeout in ((spec.start, spec.start_timeout), (spec.stop, spec.stop_timeout))
+                for argv in (spec.start, spec.stop)
             )
             return _render_scripts(start, stop, variables)
         case "delay":

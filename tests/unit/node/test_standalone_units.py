@@ -99,3 +99,9 @@ def test_unit_of_the_jobs_opens_and_closes_their_gate(monkeypatch: pytest.Monkey
             assert str(tmp_path) in line
             subprocess.run(shlex.split(line.partition("=")[2]), check=True)
         assert subprocess.run(["sh", "-c", gate_program("web", "python3")], check=False).returncode == status
+
+
+def test_database_is_not_killed_during_a_long_recovery_or_shutdown() -> None:
+    spec = {"start": ["up"], "stop": ["down"], "start_timeout": {"seconds": 300}, "stop_timeout": {"seconds": 120}}
+    lines = render(db=("database", spec)).files["standalone-c.web.db.service"].splitlines()
+    assert [line for line in lines if line.startswith("Timeout")] == ["TimeoutStartSec=86400", "TimeoutStopSec=86400"]
