@@ -17,7 +17,7 @@ from enum import IntEnum
 from itertools import islice
 
 from hasys.directories.protocol.batch_builder import BatchBuilder
-from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Renamed, Written
+from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Written
 from hasys.directories.protocol.connected_replica_state import Peer, ReplicationLimits
 from hasys.directories.protocol.dirty_set import ENTRY_BYTES, DirtySet
 from hasys.directories.protocol.dirty_set_recovery import DirtySetRecovery
@@ -136,8 +136,8 @@ class AsyncSender:
         """Add a change to the dirty set."""
         if self._dirty is not None:
             self._dirty.on_change(change)
-            if self._recovery is not None and type(change) is Renamed:
-                self._recovery.on_rename(change)
+            if self._recovery is not None:
+                self._recovery.on_change(change)
 
     def record_write(self, id: ObjectId, offset: int, size: int) -> None:
         """Add a write from the native fast path to the dirty set."""

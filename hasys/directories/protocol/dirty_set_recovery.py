@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from stat import S_ISDIR, S_ISREG
 
-from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed
+from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, Change, Linked, ObjectId, Renamed
 from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
+from hasys.directories.protocol.intent_cache import build_record
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, ResyncPlan, extent_ranges
 from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, ObjectStore
 
@@ -35,19 +36,35 @@ class DirtySetRecovery:
         self._seen: set[ObjectId] = set()
         self._stack: list[tuple[ObjectId, bool]] = []
         """The directories still to scan, each with whether all its contents are new."""
+        self._unsearched: list[ObjectId] = []
+        """The located directories that a search of the whole tree still has to visit."""
+        self._searched: set[ObjectId] = set()
         self._steps = self._run()
 
     def step(self) -> int | None:
         """Do a small amount of work. Return None when the recovery is complete."""
         return next(self._steps, None)
 
-    def on_rename(self, change: Renamed) -> None:
-        """Make sure that a concurrent rename does not move an unvisited object into a part that is already done."""
-        for id, parent, name in ((change.id, change.to, change.new), (change.replaced, change.parent, change.name)):
-            if id and (change.exchange or id == change.id):
-                entry = self._objects.entry(parent, name)
-                if entry is not None and entry.id == id:
-                    self._mark_entry_if_new_or_logged(parent, entry, is_new=False)
+    def on_change(self, change: Change) -> None:
+        """Make sure that a concurrent change does not move an unvisited object into a part that is already done."""
+        if type(change) is Renamed:
+            self._visit_moved_object(change.id, change.to, change.new)
+            if change.exchange:
+                self._visit_moved_object(change.replaced, change.parent, change.name)
+        elif type(change) is Linked and (location := self._objects.location(change.id)) is not None:
+            # An unlink may follow. The file keeps its location, because the other replicas lack the new name so far.
+            self._visit_moved_object(change.id, location.parent, location.name)
+
+    def _visit_moved_object(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
+        entry = self._objects.entry(parent, name)
+        if entry is None or entry.id != id:
+            return
+        # A subtree record covers at least one whole replicated directory, which no object can leave.
+        path, work = (ROOT, *build_record(self._objects, parent).ancestors, parent), self._plan.work
+        self._mark_entry_if_new_or_logged(parent, entry, any(work[item].recursive for item in path if item in work))
+        if self._searched and S_ISDIR(entry.mode) and id not in self._searched:
+            self._objects.locate(id, parent, name)
+            self._unsearched.append(id)
 
     def _run(self) -> Iterator[int]:
         yield from self._scan_directory(ROOT, is_new=False)
@@ -105,7 +122,8 @@ class DirtySetRecovery:
 
     def _search_tree(self, not_found: set[ObjectId]) -> Iterator[int]:
         """Search the whole tree for these objects."""
-        stack, seen = [ROOT], set[ObjectId]()
+        stack, seen = self._unsearched, self._searched
+        stack.append(ROOT)
         while stack and not_found:
             directory = stack.pop()
             seen.add(directory)
