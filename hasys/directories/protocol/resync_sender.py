@@ -46,6 +46,7 @@ from hasys.directories.protocol.messages import (
     chunk_records,
 )
 from hasys.directories.protocol.read_ahead import PendingRead, ReadAhead
+from hasys.directories.protocol.resync_next_pass import NextPass, RecentLinks
 from hasys.directories.protocol.resync_object_location_tracker import ObjectLocations
 from hasys.directories.protocol.resync_queue import (
     ALL_EXTENTS,
@@ -136,8 +137,11 @@ class ResyncSender:
         self._full_scan = False
         """Whether this pass visits every directory, because the location of some object is unknown."""
         self._full_scan_next = False
+        self._is_scan_incomplete = False
+        """Whether a rename may have hidden a directory from this full scan."""
         self.plan = ResyncPlan()
-        self._next_records: dict[IntentRecord, None] = {}
+        self._next = NextPass()
+        self._links = RecentLinks()
         options = options or ResyncOptions()
         self._changes = options.changes
         self._is_journaled = options.is_journaled
@@ -175,7 +179,7 @@ class ResyncSender:
         if self._common is not None:
             self._send_intent_records(records)
         self.plan = ResyncPlan(records, not_found)
-        self._moved: dict[ObjectId, IntentRecord] = {}  # the latest name that each object has got during this pass
+        self._is_scan_incomplete = False
         self._step = ListingStep.CLEAR
         self._queue_root_scan()
 
@@ -242,27 +246,18 @@ class ResyncSender:
         self.clean_passes = 0 if self._pass_failed else self.clean_passes + 1
         self._failed_passes, self._pass_failed = self._failed_passes + 1 if self._pass_failed else 0, False
         self.backoff = min(0.01 * 2.0 ** min(self._failed_passes, 16), 2.0) if self._failed_passes > 3 else self.backoff
-        self._follow_moves()
+        self._full_scan_next |= self._next.follow_moves()
         remaining = self.plan.work.items()
         not_found = {
             id: work for id, work in remaining if self._full_scan_next or (work.hard_linked and not self._full_scan)
         }
-        if not not_found and not self._next_records:
+        if not not_found and not self._next.records:
             return None
         self._filled = set()
         self._first_pass, self._full_scan, self._full_scan_next = False, self._full_scan_next or bool(not_found), False
-        records, self._next_records = list(self._next_records), {}
+        records, self._next = list(self._next.records), NextPass()
         self._start_pass(records, not_found)
         return 1
-
-    def _follow_moves(self) -> None:
-        """Let the next pass find the objects that have moved since their work was scheduled."""
-        for record in list(self._next_records) if self._moved else ():
-            latest = self._moved.get(record.id, record)
-            self._next_records[replace(latest, first_extent=record.first_extent, extent_count=record.extent_count)] = (
-                None
-            )
-            self._full_scan_next |= not self._moved.keys().isdisjoint(latest.ancestors)
 
     def _create_deferred_links(self) -> None:
         """Create the hard links that were deferred.
@@ -273,12 +268,10 @@ class ResyncSender:
         deferred, self._deferred_links = self._deferred_links, []
         missing = Counter(entry.id for _, entry in deferred)
         for directory, entry in deferred:
-            if (
-                len(self._locations.hard_links.get(entry.id, ())) + missing[entry.id] < entry.links
-                and not self._full_scan
-            ):
+            has_seen_all = self._full_scan and not self._is_scan_incomplete and entry.id not in self._next.moved
+            if len(self._locations.hard_links.get(entry.id, ())) + missing[entry.id] < entry.links and not has_seen_all:
                 self._full_scan_next = True
-                self._next_records[intent_cache.build_record(self._objects, directory.id)] = None
+                self._next.add(intent_cache.build_record(self._objects, directory.id))
             else:
                 self._prepare_chunk(EntryChunk(directory, [entry], {entry.name}))
                 self._resync_non_directory(directory, entry, missing=True, different=False)
@@ -472,7 +465,7 @@ class ResyncSender:
 
     def _resync_non_directory(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
         """Resync an entry that is not a directory. The result is that of :meth:`_process_entry`."""
-        may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._moved)
+        may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._next.moved)
         if may_have_moved and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
             return 0  # it was renamed, and is handled under its new name
         work = self.plan.work.pop(entry.id, None)
@@ -590,19 +583,17 @@ class ResyncSender:
             if location is None:
                 # A mismatch record has a location of its own, and leads to a search if that is outdated.
                 self._full_scan_next |= record.id != ROOT and record.extent_count != MISMATCH_MARKER
-                self._next_records[record] = None
+                self._next.add(record)
             else:
-                self._next_records[intent_cache.build_record(self._objects, location.parent)] = None
-                self._next_records[
+                self._next.add(intent_cache.build_record(self._objects, location.parent))
+                self._next.add(
                     intent_cache.build_record(self._objects, record.id, record.first_extent, record.extent_count)
-                ] = None
+                )
 
     def defer_write(self, change: Written) -> None:
         """Schedule the range of a write for the next pass. The write is not sent because the backlog is too large."""
         (record,) = affected_records(change)
-        self._next_records[
-            intent_cache.build_record(self._objects, change.id, record.first_extent, record.extent_count)
-        ] = None
+        self._next.add(intent_cache.build_record(self._objects, change.id, record.first_extent, record.extent_count))
 
     def on_change(self, change: Change) -> None:
         """Take account of a concurrent change other than a write."""
@@ -616,7 +607,7 @@ class ResyncSender:
         elif type(change) is Linked:
             parent = intent_cache.build_record(self._objects, change.parent)
             ancestors = () if parent.id == ROOT else (*parent.ancestors, parent.id)
-            self._moved[change.id] = IntentRecord(change.id, ancestors, hard_linked=True, name=change.name)
+            self._on_new_name(IntentRecord(change.id, ancestors, hard_linked=True, name=change.name))
         lost_name = change.id if type(change) is Removed else change.replaced if type(change) is Renamed else b""
         if lost_name and self._objects.is_deleted(lost_name):
             self._deleted[lost_name] = None
@@ -625,26 +616,71 @@ class ResyncSender:
 
     def on_rename(self, change: Renamed) -> None:
         """Make sure that a concurrent rename does not move unprocessed objects into a part that is already done."""
-        exchanged = [(change.replaced, change.to, change.parent)] if change.exchange else []
-        for id, source, destination in [(change.id, change.parent, change.to), *exchanged]:
-            self._moved[id] = intent_cache.build_record(self._objects, id)
+        exchanged = [(change.replaced, change.to, change.parent, change.name)] if change.exchange else []
+        for id, source, destination, name in [(change.id, change.parent, change.to, change.new), *exchanged]:
+            latest = intent_cache.build_record(self._objects, id)
+            self._on_new_name(latest)
             self._full_scan_next |= id in self.plan.children
-            self._reschedule_moved_object(id, source, self._is_listing_pending(destination))
+            escapes_scan = self._is_unsearched(id, source) and self._is_directory(destination, name)
+            self._is_scan_incomplete |= escapes_scan
+            # Repeating the full scan instead might never end if the application keeps renaming directories.
+            if escapes_scan or (
+                self._is_in_pending_tree(source) and (id <= self._max_id or self._is_directory(destination, name))
+            ):
+                self._next.add(replace(latest, extent_count=ALL_EXTENTS))
+            else:
+                self._reschedule_moved_object(latest, source, self._is_listing_pending(destination))
+
+    def _on_new_name(self, latest: IntentRecord) -> None:
+        has_work = latest.id in self.plan.work
+        if latest.hard_linked and (latest.id <= self._max_id or has_work):
+            self._links.add(latest)
+            has_work |= self._full_scan  # The scan may be searching for its other names.
+        self._next.on_moved(latest, has_work)
 
     def _on_name_lost(self, id: ObjectId, source: ObjectId) -> None:
         """Treat a new hard link as a move once the file loses a name. Mail servers move their files in this way."""
-        if id in self._moved and self._moved[id].hard_linked and (id <= self._max_id or id in self.plan.work):
-            self._reschedule_moved_object(id, source, will_be_listed=False)
+        latest = self._links.get(id) if id and (id <= self._max_id or id in self.plan.work) else None
+        if latest is None or self._objects.is_deleted(id):
+            return
+        if self._is_in_pending_tree(source):
+            self._next.add(replace(latest, extent_count=ALL_EXTENTS))
+        else:
+            self._reschedule_moved_object(latest, source, will_be_listed=False)
 
-    def _reschedule_moved_object(self, id: ObjectId, source: ObjectId, will_be_listed: bool) -> None:
+    def _reschedule_moved_object(self, latest: IntentRecord, source: ObjectId, will_be_listed: bool) -> None:
         """Schedule an object for the next pass if this one would have examined it in the directory that it has left."""
+        id = latest.id
         has_work = self._has_work_for_object(id)
         if source in self._filled or not (has_work or self._has_work_for_object(source)):
             return
         deep = source in self._active and self._active[source].recursive
         if not will_be_listed or (deep and not has_work):
             is_whole = deep or (has_work and id not in self.plan.children)  # A full scan finds the logged children.
-            self._next_records[replace(self._moved[id], extent_count=ALL_EXTENTS if is_whole else 0)] = None
+            self._next.add(replace(latest, extent_count=ALL_EXTENTS if is_whole else 0))
+
+    def _is_directory(self, parent: ObjectId, name: bytes) -> bool:
+        """Return whether a name belongs to a directory. In doubt it does, which only causes more work."""
+        with suppress(ApplyError):
+            entry = self._objects.entry(parent, name)
+            return entry is None or S_ISDIR(entry.mode)
+        return True
+
+    def _is_unsearched(self, id: ObjectId, parent: ObjectId) -> bool:
+        """Return whether a full scan is still searching for something and has not reached this entry."""
+        is_searching = self._full_scan and bool(self.plan.work or self._deferred_links)
+        is_reached = parent in self._filled or id in self._filled or id in self._active
+        return is_searching and self._step == ListingStep.FILL and not is_reached
+
+    def _is_in_pending_tree(self, directory: ObjectId) -> bool:
+        """Return whether a directory's entries wait for the comparison of a whole subtree, in this pass or the next."""
+        if self._first_pass and self._common is None:
+            return False  # Every object has work of its own.
+        path = (ROOT, *intent_cache.build_record(self._objects, directory).ancestors, directory)
+        if not self._next.trees.isdisjoint(path):
+            return True
+        pending = (self._active.get(id) or self.plan.work.get(id) for id in path)
+        return directory not in self._filled and any(item is not None and item.recursive for item in pending)
 
     def _is_listing_pending(self, id: ObjectId) -> bool:
         """Return whether the entries of a directory will still be compared in this pass."""
