@@ -15,13 +15,12 @@ from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.resync_journal import ResyncJournal
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
-from hasys.model.in_sync_set import ReplicaMetadata
 from tests.sim.directories.faults import depends_on
-from tests.sim.directories.filesystem import BLOCK_BYTES, Disk, FakeObjectStore, Inode
+from tests.sim.directories.filesystem import BLOCK_BYTES, FakeObjectStore, Inode
 from tests.sim.directories.history import Violation
 from tests.sim.directories.scripted import ROOT, ScriptedWorld
 from tests.sim.directories.sites import TwoSiteWorld
-from tests.sim.directories.world import Node, World
+from tests.sim.directories.world import World
 from tests.sim.seeds import seed_range
 
 FILE_BYTES = 800
@@ -30,15 +29,6 @@ FILE_BYTES = 800
 @pytest.fixture(autouse=True)
 def _frequent_saves(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resync_journal, "PINGS_PER_SAVE", 1)
-
-
-def _forget_history(node: Node, is_blank: bool) -> None:
-    """Make a replica that is powered off need a full resync."""
-    if is_blank:
-        node.disk = Disk(node.world.rng)
-    node.spools.clear()
-    node.metadata_dir.apply("clear")
-    node.metadata_dir.write_back(node.metadata_dir.apply("notes", ReplicaMetadata("directories")))
 
 
 def _run_until_sent(world: ScriptedWorld, size: int) -> None:
@@ -56,7 +46,7 @@ def _sync_most(count: int = 2) -> ScriptedWorld:
         world.create(name)
         world.write(name, name * FILE_BYTES)
     world.run(5)
-    _forget_history(node, is_blank=True)
+    node.forget_history(is_blank=True)
     number = node.disk.tree.last_number + 1
     node.disk.apply("make", number, Inode(b"", S_IFREG | 0o644, size=4, blocks={0: b"mine"}))
     node.disk.apply("names", 0, [(0, b"own", number)])
@@ -154,7 +144,7 @@ def _disturb(world: World) -> None:
     if not is_needed:
         if not node.metadata_dir.current.metadata.joining:
             world.on_disk_rollback(node)
-            _forget_history(node, is_blank=world.rng.random() < 0.5)
+            node.forget_history(is_blank=world.rng.random() < 0.5)
         node.boot()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from stat import S_IFDIR, S_IFREG
+from typing import Any
 
 from hasys.directories.protocol.changes import (
     ROOT,
@@ -29,8 +30,8 @@ class ScriptedWorld(World):
     Paths are written as in a shell. Each operation has completed when its method returns, unless it is blocked.
     """
 
-    def __init__(self, count: int = 2) -> None:
-        super().__init__(1, count)
+    def __init__(self, count: int = 2, **options: Any) -> None:
+        super().__init__(1, count, **options)
         self.workload_enabled = self.faults_enabled = False
         self.store.reliable = True
         self.wait_until_in_sync()
@@ -96,10 +97,10 @@ class ScriptedWorld(World):
             [TouchedRange(id, offset, len(data))], Written(id, offset, data, self.app()._next_unique()), id
         )
 
-    def rename(self, old: str, new: str) -> bool:
+    def rename(self, old: str, new: str, exchange: bool = False) -> bool:
         (parent, name), (new_parent, new_name) = self._split(old), self._split(new)
         replaced = self.app()._entry_id(new_parent, new_name)
-        change = Renamed(parent, name, new_parent, new_name, self.object_id(old), replaced)
+        change = Renamed(parent, name, new_parent, new_name, self.object_id(old), replaced, exchange)
         return self.submit([TouchedDirectory(parent), TouchedDirectory(new_parent)], change, parent, new_parent)
 
     def remove(self, path: str) -> bool:

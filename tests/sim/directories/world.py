@@ -255,6 +255,14 @@ class Node:
                 crate.lose_power()
             self.process.alive = self.up = False
 
+    def forget_history(self, is_blank: bool) -> None:
+        """Make a replica that is powered off need a full resync."""
+        if is_blank:
+            self.disk = Disk(self.world.rng)
+        self.spools.clear()
+        self.metadata_dir.apply("clear")
+        self.metadata_dir.write_back(self.metadata_dir.apply("notes", ReplicaMetadata("directories")))
+
     def boot(self) -> None:
         if not self.up:
             self.up = True
