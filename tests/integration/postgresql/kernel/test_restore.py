@@ -556,7 +556,6 @@ async def test_a_new_replica_comes_from_the_backup_or_else_from_the_primary() ->
         assert await env.primary.rows() == [0, 1, 2]
 
 
-@pytest.mark.deep
 async def test_a_clone_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.resources.postgresql.rebuild_progress.REPORT_SECONDS", 0.01)
     async with database_with_backup() as (env, repository):
