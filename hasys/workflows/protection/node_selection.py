@@ -35,7 +35,7 @@ async def eligible_nodes(cluster: Client) -> Sequence[str]:
 
 
 async def check_server_requirements(
-    cluster: Client, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
+    cluster: Client, names: Sequence[str], requirements: Mapping[str, str], timeout: float = CHECK_TIMEOUT_SECONDS
 ) -> None:
     """Run each command of ``requirements`` on each server, with ``timeout`` in seconds.
 
