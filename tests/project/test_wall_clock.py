@@ -50,7 +50,7 @@ ALLOWED_READERS = {
     "resources/postgresql/restore/restorer.py": "whether the time that a user wants to restore has come yet",
     "reconciler/kinds/scheduled_jobs.py": "a check just before cron begins a minute",
     "reconciler/drills/scheduler.py": "the scheduled times of drills",
-    "directories/storage/local_replica.py": "the time of the last comparison; a clock jump only shifts the next one",
+    "directories/worker/verification_schedule.py": "the hours and the time of a comparison; a jump only shifts it",
     "monitors/host_metrics.py": "display of a machine's clock",
     "node/doctor/audit_log.py": "the age of a record, which the audit log stamps with the wall clock",
     "node/doctor/confined_services.py": "the age of a denial, which the audit log stamps with the wall clock",

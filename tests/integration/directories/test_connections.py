@@ -259,6 +259,7 @@ def test_next_connection_prefers_another_network_only_after_packet_loss(
     loop.close()
 
     role = mock.MagicMock(_links={"n2": link}, _lossy_connections={})
+    role._primary.is_departing.return_value = False
     role._loop.run_in_thread = lambda job, on_done: job()
     primary_role.PrimaryRole._reconnect_and_adjust_rates(role)
     with mock.patch.object(primary_role, "dial") as next_dial:

@@ -39,6 +39,7 @@ from hasys.directories.protocol.messages import ApplyFailed, Forgotten, IntentRe
 from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver_session import ReceiverSession
+from hasys.directories.protocol.resync_journal import ResyncJournal
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.model.errors import HasysError
 from tests.integration.directories.fastpath_fakes import FakeTls, make_metadata_dir, tls_record
@@ -107,7 +108,9 @@ class Standby(Replica):
         self.is_idle, self.fast = True, fast
         self._link: Any = SimpleNamespace(open=True, is_idle=True, push=lambda: None, close=lambda _: None)
         self._link.send = lambda parts: self.replies.extend(m for _, m in wire.FrameDecoder().feed(b"".join(parts)))
-        owner: Any = SimpleNamespace(replica=self.local, async_receiver=None)
+        journal = ResyncJournal(self.local, pytest.fail)
+        owner: Any = SimpleNamespace(replica=self.local, async_receiver=None, journal=journal)
+        owner.prefetch_located = lambda *_: False
         self.session = ReceiverSession(owner, self._link)
         tls: Any = FakeTls()
         stack.callback(tls.close)

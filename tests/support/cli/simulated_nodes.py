@@ -238,6 +238,7 @@ _REPLIES: dict[str, object] = {
     "service plan-preparation": {"node": "n2"},
     "volume used": {"bytes": 1},
     "volume stage": True,
+    "volume stage_part": {"is_unused": True, "is_complete": True, "resumed": 0, "done": 1, "total": 1},
     "volume state": {"role": "Primary", "disk": "UpToDate", "size": 1, "peers": []},
     "volume grow": {"before": 1, "after": 2},
 }

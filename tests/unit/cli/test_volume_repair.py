@@ -196,7 +196,7 @@ def test_verify_fails_on_differing_blocks_and_repair_copies_from_active(
     make_cluster(
         state_n1=replica_state(connection="Connected"),
         state_n2=replica_state("Primary", "Connected"),
-        verify=replica_state(behind=4),
+        verify=replica_state(connection="Connected", behind=4),
         renew=replica_state(),
     )
     result = hasys("volume", "verify", "data")
