@@ -93,7 +93,7 @@ def select_inodes(
     """Return the index and the ctime of each inode that has a name, and a ctime in one of the ranges."""
 
 def select_names(directory: int, ranges: bytes, by_inode: bool, /) -> tuple[int, list[bytes]]:
-    """Read the next part of a directory, as :func:`hasys.directories.storage.tree_walk.read_names` yields it."""
+    """Read the next part of a directory, as :func:`hasys.directories.storage.parallel_walk.read_names` yields it."""
 
 def entries(
     directory: int,

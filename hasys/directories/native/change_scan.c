@@ -1,4 +1,4 @@
-/* The inner loops of the search for changed files: see hasys/directories/storage/tree_walk.py and inode_tables/.
+/* The inner loops of the search for changed files: see hasys/directories/storage/parallel_walk.py and inode_tables/.
    Several threads call them at once. */
 
 #include "change_scan.h"

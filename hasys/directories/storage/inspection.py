@@ -24,7 +24,7 @@ from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.storage.incarnation import birth_time
 from hasys.directories.storage.inode_tables.search import find_inodes
 from hasys.directories.storage.offline_change_scan import Cutoff, Finding
-from hasys.directories.storage.tree_walk import FileFilter, TreeWalk, read_names
+from hasys.directories.storage.parallel_walk import FileFilter, TreeWalk, read_names
 from hasys.model.directory_exclusions import EXCLUDED, Excluded, Exclusion, child_exclusion, parse_exclusions
 
 MAX_SUSPECTS = 100_000

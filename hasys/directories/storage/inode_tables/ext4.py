@@ -13,7 +13,7 @@ from struct import unpack_from
 
 from hasys.directories import native
 from hasys.directories.storage.inode_tables.parts import Part, RecordFormat, Selection, UnusableTablesError
-from hasys.directories.storage.tree_walk import FileFilter
+from hasys.directories.storage.parallel_walk import FileFilter
 
 _EXT4_MAGIC = 0xEF53
 _META_BG, _64BIT = 0x10, 0x80

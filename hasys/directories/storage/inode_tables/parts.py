@@ -6,7 +6,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import TypeAlias
 
-from hasys.directories.storage.tree_walk import FileFilter
+from hasys.directories.storage.parallel_walk import FileFilter
 
 Selection: TypeAlias = tuple[int, dict[int, int]]
 """The number of inodes that were read, and the ctimes of the selected ones by inode number."""

@@ -14,8 +14,8 @@ from hasys.directories.storage.inode_tables import xfs
 from hasys.directories.storage.inode_tables.ext4 import Ext4Tables
 from hasys.directories.storage.inode_tables.parts import Part, UnusableTablesError
 from hasys.directories.storage.inode_tables.xfs_device import XfsDevice
+from hasys.directories.storage.parallel_walk import FileFilter
 from hasys.directories.storage.scan_threads import run_tasks
-from hasys.directories.storage.tree_walk import FileFilter
 from hasys.model.mount_table import Mount
 
 MAX_FOUND = 200_000

@@ -14,7 +14,7 @@ from struct import Struct, unpack_from
 from hasys.directories import native
 from hasys.directories.storage.inode_tables.parts import Part, RecordFormat, Selection
 from hasys.directories.storage.inode_tables.xfs_device import XfsDevice
-from hasys.directories.storage.tree_walk import FileFilter
+from hasys.directories.storage.parallel_walk import FileFilter
 from hasys.linux.syscalls import call_libc
 
 _BULKSTAT, _INUMBERS = 0x8040587F, 0x80405880
