@@ -13,6 +13,7 @@ EXCLUSIVE = (
     # A new guard must start within the lease. It needs up to half of the lease to load, and twice that on a processor
     # whose other hardware thread is busy.
     "tests/e2e/failover/test_failover_processes.py::test_killed_guard_causes_no_failover",
+    "tests/e2e/two_nodes/test_two_nodes.py::test_active_keeps_serving_without_standby_while_its_processes_restart[default]",
     "tests/integration/guard/kernel/test_guard_process.py::test_guard_restart_interrupts_no_address_and_kills_no_process",
     "tests/integration/reconciler/kernel/test_agent_guard.py::test_agent_reconnects_to_restarted_guard",
     # An upper bound on elapsed time is part of what these tests prove.
@@ -86,5 +87,5 @@ NODE_IDS = frozenset(id for ids in SMOKE.values() for id in ids)
 def pytest_itemcollected(item: pytest.Item) -> None:
     if item.nodeid in NODE_IDS:
         item.add_marker("smoke")
-    if item.nodeid.partition("[")[0] in EXCLUSIVE:
+    if item.nodeid in EXCLUSIVE or item.nodeid.partition("[")[0] in EXCLUSIVE:
         item.add_marker("exclusive")

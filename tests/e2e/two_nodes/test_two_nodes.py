@@ -55,6 +55,18 @@ def test_active_keeps_serving_without_standby_while_its_processes_restart(lab: L
     assert own_pair.watch.asked(VIP, began), "the watcher did not watch"
 
 
+@pytest.mark.deep
+def test_late_guard_of_lone_active_unblocks_address_and_stops_no_program(pair: TwoNodeEnv) -> None:
+    node, server_pids = pair.lab.machines["n1"], pair.server_pids("n1")
+    pair.power_off("n2")
+    supervisor = node.freeze("node")
+    node.kill("guard")
+    pair.wait_holder([], 10)
+    node.thaw(supervisor)
+    pair.web.wait_answer(2 * SOLO_START_SECONDS, since=time.monotonic())
+    assert pair.server_pids("n1") == server_pids
+
+
 @proves("safe-1")
 def test_cut_link_stops_and_starts_nothing_and_status_shows_policy(pair: TwoNodeEnv) -> None:
     status = pair.cluster.status()
