@@ -1,5 +1,4 @@
-/* Handles FUSE requests. A write to an open file that the write-intent log already covers is done here, in the same way
-   as in FileHandlers.write.
+/* Handles FUSE requests. A write to an open file is done here, in the same way as in FileHandlers.write.
 
    All state is read from the Python objects for each request, so there is no cache to invalidate. A request has no
    effect that matters until its change gets a sequence number. Up to that point, any uncommon case restarts in
@@ -27,6 +26,7 @@
 #define CHUNK_BYTES (60 << 10)         /* With its header, a chunk fills its TLS records. */
 
 static int speculate_fsync(Requests *self, uint64_t inode, PyObject *id, int fd);
+static PyObject *resume_write(PyObject *state, PyObject *unused);
 
 /* Requests(connection, nodes, written, writer, stream, pending, syncs, tree, on_node_added) */
 static PyObject *requests_new(PyTypeObject *type, PyObject *arguments, PyObject *keywords)
@@ -295,8 +295,29 @@ static int write_and_replicate(Requests *self, const struct fuse_in_header *head
     return result < 0 ? -1 : answered ? HANDLED_AND_ANSWERED : sent_early ? HANDLED_AND_SENT : HANDLED;
 }
 
-/* Handle FUSE_WRITE like FileHandlers.write and ReplicatedWrite. */
-static int write_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
+/* Have the primary log a write, and then call resume_write() with a copy of the request. Return 0 if the record needs a
+   search for another hard link, which Python leaves to a thread. */
+static int log_intent(Requests *self, const struct fuse_in_header *header, size_t body_size, PyObject *node,
+                      PyObject *id)
+{
+    static PyMethodDef callback = {"resume_write", resume_write, METH_NOARGS, NULL};
+    const struct fuse_write_in *in = (const struct fuse_write_in *)(header + 1);
+    int is_name_unknown = is_attr_same(node, s_parent, Py_None);
+    if (is_name_unknown)
+        return is_name_unknown < 0 ? -1 : 0;
+    PyObject *state = Py_BuildValue("Oy#", self, header, (Py_ssize_t)(sizeof *header + body_size));
+    PyObject *resume = state == NULL ? NULL : PyCFunction_New(&callback, state);
+    PyObject *result = resume == NULL ? NULL : PyObject_CallMethod(self->primary, "before_write", "OKIO", id,
+                                                                   (unsigned long long)in->offset, in->size, resume);
+    Py_XDECREF(state);
+    Py_XDECREF(resume);
+    Py_XDECREF(result);
+    return result == NULL ? -1 : HANDLED;
+}
+
+/* Handle FUSE_WRITE like FileHandlers.write and ReplicatedWrite. `is_resumed` is set after log_intent(). */
+static int write_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size,
+                      int is_resumed)
 {
     const struct fuse_write_in *in = (const struct fuse_write_in *)body;
     if (body_size < sizeof *in || in->size > body_size - sizeof *in || in->offset > (uint64_t)INT64_MAX - in->size
@@ -306,15 +327,14 @@ static int write_file(Requests *self, const struct fuse_in_header *header, const
     long long fd;
     int result = receivers == NULL ? -1 : find_file(self, header->nodeid, &node, &id, &fd);
     if (result > 0)
-        result = is_intent_logged(self, id, in->offset, in->size);
-    if (result > 0)
         result = can_stream_directly(self, id, receivers);
     if (result > 0)
         result = are_partial_pages_cached((int)fd, in->offset, in->size);
-    if (result > 0 && PyDict_SetItem(self->written, node, self->zero) < 0)
-        result = -1;
-    if (result > 0)
-        result = write_and_replicate(self, header, in, id, (int)fd, receivers);
+    if (result > 0 && (result = is_intent_logged(self, id, in->offset, in->size)) == 0 && !is_resumed)
+        result = log_intent(self, header, body_size, node, id);
+    else if (result > 0)
+        result = PyDict_SetItem(self->written, node, self->zero) < 0 ? -1
+               : write_and_replicate(self, header, in, id, (int)fd, receivers);
     Py_XDECREF(node);
     Py_XDECREF(id);
     Py_XDECREF(receivers);
@@ -478,6 +498,25 @@ static int flush_links(Requests *self, int now)
     return result;
 }
 
+/* Handle a write again from the start, because the file and the receivers may have changed while it waited for the
+   write-intent log. `state` holds the Requests object and the request. */
+static PyObject *resume_write(PyObject *state, PyObject *unused)
+{
+    Requests *self = (Requests *)PyTuple_GetItem(state, 0);
+    const char *request = PyBytes_AsString(PyTuple_GetItem(state, 1));
+    size_t size = (size_t)PyBytes_Size(PyTuple_GetItem(state, 1));
+    const struct fuse_in_header *header = (const struct fuse_in_header *)request;
+    long long fd = get_int_attr(self->connection, s_fd);
+    (void)unused;
+    if (fd < 0)  /* The kernel has already failed the request. */
+        return fd == -1 ? Py_NewRef(Py_None) : NULL;
+    int status = write_file(self, header, request + sizeof *header, size - sizeof *header, 1);
+    status = status < 0 ? reply_error(self, header->unique)
+           : status == 0 ? handle_in_python(self, request, size)
+           : status == HANDLED_AND_SENT ? 0 : flush_links(self, status == HANDLED);
+    return status < 0 ? NULL : Py_NewRef(Py_None);
+}
+
 /* Read and handle the pending requests, like FuseConnection.ready. */
 static PyObject *requests_ready(PyObject *object, PyObject *events)
 {
@@ -499,7 +538,7 @@ static PyObject *requests_ready(PyObject *object, PyObject *events)
         const struct fuse_in_header *header = (const struct fuse_in_header *)self->buffer;
         char *body = self->buffer + sizeof *header;
         size_t body_size = (size_t)size - sizeof *header;
-        status = header->opcode == FUSE_WRITE ? write_file(self, header, body, body_size)
+        status = header->opcode == FUSE_WRITE ? write_file(self, header, body, body_size, 0)
                : header->opcode == FUSE_READ ? read_file(self, header, body, body_size)
                : header->opcode == FUSE_FSYNC ? fsync_file(self, header, body, body_size)
                : handle_metadata_request(self, header, body, body_size);

@@ -25,7 +25,7 @@ from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentR
 from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS, PendingWrites
 from hasys.directories.protocol.removal_lookahead import RemovalLookahead
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
-from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched, TouchedDirectory
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched, TouchedDirectory, TouchedRange
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Begin, CopySet
 
@@ -39,8 +39,8 @@ class Primary:
     :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`run_background_step` for as long
     as there is work.
 
-    The native fast path accesses ``checkpoints``, ``durable``, :meth:`flushed`, :meth:`forget`, :meth:`new_id` and
-    :meth:`resend_range` by name.
+    The native fast path accesses ``checkpoints``, ``durable``, :meth:`before_write`, :meth:`flushed`, :meth:`forget`,
+    :meth:`new_id` and :meth:`resend_range` by name.
     """
 
     def __init__(
@@ -343,6 +343,10 @@ class Primary:
             touched, self.checkpoints.cover, partial(self.before_change, touched, proceed)
         ):
             self._log_intent(touched, proceed)
+
+    def before_write(self, id: ObjectId, offset: int, size: int, proceed: Callback) -> None:
+        """Call :meth:`before_change` for a write of the native fast path."""
+        self.before_change((TouchedRange(id, offset, size),), proceed)
 
     def _log_intent(self, touched: Sequence[Touched], proceed: Callback) -> None:
         """Write the missing records to the log on all replicas, and hold the change until they are on the local

@@ -12,7 +12,7 @@ import socket
 import ssl
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import product
 from math import inf
 from pathlib import Path
@@ -40,12 +40,22 @@ from hasys.directories.fuse.protocol import (
     WRITE_KILL_SUIDGID,
     Op,
 )
-from hasys.directories.protocol import storage_interfaces, wire
+from hasys.directories.protocol import intent_cache, storage_interfaces, wire
 from hasys.directories.protocol.changes import Removed, Written
 from hasys.directories.protocol.connected_replica_state import Peer, PeerState
 from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.environment_interfaces import Buffer, LocalReplica
-from hasys.directories.protocol.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
+from hasys.directories.protocol.messages import (
+    Applied,
+    ApplyFailed,
+    Flush,
+    Flushed,
+    IntentRecords,
+    Located,
+    Message,
+    Ping,
+    PutObject,
+)
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
@@ -421,8 +431,9 @@ class Application:
 
 
 @pytest.fixture
-def wal(tmp_path: Path) -> Iterator[Application]:
+def wal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Application]:
     """Yield an application that has synced its file after every write so far."""
+    monkeypatch.setattr(intent_cache, "EXTENT_BYTES", EXTENT_BYTES)
     mount = FakeMount(tmp_path / "log", fast=True)
     mount.file.chmod(0o644)
     application = Application(mount)
@@ -442,6 +453,46 @@ def test_sync_starts_with_the_write_for_a_log_file(wal: Application) -> None:
     number = wal.finish_local_syncs()
     assert wal.reply_errno() is None
     wal.replica.sync(number)
+    assert wal.reply_errno() == 0
+
+
+def _hold_log_appends(application: Application) -> list[Callable[[], None]]:
+    """Return a list that collects the completions of the write-intent log, for the test to call."""
+    completions: list[Callable[[], None]] = []
+    application.mount.primary.replica.log.add = lambda _, on_done: completions.append(on_done)  # type: ignore[assignment]
+    return completions
+
+
+def test_first_write_to_an_extent_waits_for_its_record_and_then_starts_its_sync(wal: Application) -> None:
+    completions = _hold_log_appends(wal)
+    wal.write(b"row", 9 * EXTENT_BYTES)
+    assert wal.replica.take() == [IntentRecords]
+    wal.mount.primary.checkpoints.cover.extents.clear()  # as after a checkpoint
+    completions.pop()()
+    assert wal.replica.take() == [IntentRecords]
+    assert wal.mount.file.stat().st_size < EXTENT_BYTES
+    completions.pop()()
+    assert wal.reply_errno() is None
+    assert wal.replica.take() == [Written, Flush]
+    assert wal.reply_errno() == 0
+
+
+def test_waiting_writes_keep_their_own_data(wal: Application) -> None:
+    completions, rows = _hold_log_appends(wal), {3 * EXTENT_BYTES: b"one", 5 * EXTENT_BYTES: b"two"}
+    for offset, row in rows.items():
+        wal.write(row, offset)
+    completions.pop()()
+    assert {m.offset: m.data for _, m in wal.replica.sent if isinstance(m, Written)} == rows
+    with wal.mount.file.open("rb") as file:
+        assert {offset: os.pread(file.fileno(), 3, offset) for offset in rows} == rows
+
+
+def test_waiting_write_continues_in_python_if_the_receivers_have_changed(wal: Application) -> None:
+    completions = _hold_log_appends(wal)
+    wal.write(b"row", 9 * EXTENT_BYTES)
+    wal.mount.primary.stream.located.clear()
+    completions.pop()()
+    assert wal.replica.take() == [IntentRecords, Located, Written]
     assert wal.reply_errno() == 0
 
 
@@ -507,7 +558,7 @@ def test_large_write_is_identical_on_both_replicas_after_a_short_local_write(tmp
     for _, message in application.replica.sent:
         if isinstance(message, PutObject):
             size = message.state.attributes.size or 0
-            remote_data = remote_data[:size] + bytes(size - len(remote_data))
+            remote_data = remote_data[:size].ljust(size, b"\0")
         if isinstance(message, Written):
             end = message.offset + len(message.data)
             remote_data += bytes(max(0, end - len(remote_data)))
