@@ -17,6 +17,13 @@ from hasys.directories.protocol.storage_interfaces import (
 
 SEQUENTIAL_EXTENTS = 16
 """The number of extents that are logged at once when a file is written sequentially."""
+LONG_RANGE_EXTENTS = 4096
+"""A longer range is indexed as a whole. A truncation or an ``fallocate`` may name exabytes.
+
+It must not fit into a region of the announcer, which adds only extents.
+"""
+_MAX_RECORD_EXTENTS = 1 << 39
+"""This keeps an ``extent_count`` below the values that have a special meaning, which start at ``ALL_EXTENTS``."""
 _ATTRIBUTES_KEY = -1
 
 
@@ -27,7 +34,7 @@ class IntentCache:
     wait until that append is durable. The native fast path reads the attributes by name.
     """
 
-    __slots__ = ("directories", "extents", "newest")
+    __slots__ = ("_long_ranges", "directories", "extents", "newest")
 
     def __init__(self, newest: ObjectId) -> None:
         """Create an empty cache. Objects with an ID greater than ``newest`` are newer than the segment and need no
@@ -36,6 +43,8 @@ class IntentCache:
         self.newest = newest
         self.directories: dict[ObjectId, int] = {}
         self.extents: dict[ObjectId, dict[int, int]] = {}
+        self._long_ranges: dict[TouchedRange, int] = {}
+        """The append number of each long range. A later change inside one gets a record of its own."""
 
     def __bool__(self) -> bool:
         return bool(self.directories or self.extents)
@@ -54,7 +63,11 @@ class IntentCache:
                 if append_numbers is None:
                     return -1
                 last = max(last, append_numbers[_ATTRIBUTES_KEY])
-                if item.length:
+                if item.length > LONG_RANGE_EXTENTS * EXTENT_BYTES:
+                    if item not in self._long_ranges:
+                        return -1
+                    last = max(last, self._long_ranges[item])
+                elif item.length:
                     for extent in range(
                         item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES + 1
                     ):
@@ -99,6 +112,10 @@ class IntentCache:
         if not item.length:
             return [(item.id, 0, 0)] if is_first_record else []
         first, last = item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES
+        if item.length > LONG_RANGE_EXTENTS * EXTENT_BYTES:
+            starts = () if item in self._long_ranges else range(first, last + 1, _MAX_RECORD_EXTENTS)
+            self._long_ranges.setdefault(item, append_number)
+            return [(item.id, start, min(_MAX_RECORD_EXTENTS, last + 1 - start)) for start in starts]
         if first - 1 in append_numbers and first:
             last = max(last, first + SEQUENTIAL_EXTENTS - 1)
         new = [extent for extent in range(first, last + 1) if extent not in append_numbers]
