@@ -6,6 +6,7 @@ Run with ``make vm-test``. tests/e2e/vm/volume_harness.py describes the setup.
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Iterator
 
 import pytest
@@ -18,9 +19,10 @@ from hasys.workflows.node_calls import call_step
 from hasys.workflows.volumes import module_volume_setup
 from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
+from tests.e2e.vm.short_copy import CHUNK_BYTES
 from tests.e2e.vm.volume_harness import speed_up_resync, two_guests
 from tests.proofs import proves
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 
 pytestmark = [
     pytest.mark.long,
@@ -32,15 +34,40 @@ DATA_DIR = "/srv/data"
 ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": DATA_DIR}
 CREATE_DATA = (
     f"mkdir -p {DATA_DIR}/db; chown 105:109 {DATA_DIR}; chmod 700 {DATA_DIR};"
-    f" cd {DATA_DIR}; echo old >db/rows; ln -s db link"
+    f" cd {DATA_DIR}; echo old >db/rows; ln -s db link; head -c{4 * CHUNK_BYTES} /dev/urandom >big"
 )
-DESCRIBE_DATA = f"cat {DATA_DIR}/link/rows; stat -c '%u:%g %a' {DATA_DIR}; ls -A {DATA_DIR}"
+DESCRIBE_DATA = f"cat {DATA_DIR}/link/rows; stat -c '%u:%g %a' {DATA_DIR}; ls -A {DATA_DIR}; cksum {DATA_DIR}/big"
 
 
 @pytest.fixture(scope="module")
 def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
     with two_guests(tmp_path_factory.mktemp("moving")) as env:
         yield env
+
+
+def copy_with_interruption(env: DrbdEnv, volume: module_volume_setup.PendingVolume) -> None:
+    """Copy the data in short parts. The third is killed, and the user then repeats the command."""
+    cluster, run_step = cluster_connection.connect(), env.run_step
+    endings, parts, lines = iter(("finish", "finish", "die", "finish")), [], list[str]()
+
+    def run_short_step(name: str, *command: str) -> tuple[str, int]:
+        if not volume_steps.stage_part.parse(command) or not (ending := next(endings, "")):
+            return run_step(name, *command)
+        output, status = run_step(name, "short_copy", ending, *command)
+        if not status:
+            parts.append(json.loads(output))
+        return output, status
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(env, "run_step", run_short_step)
+        with pytest.raises(Refused):
+            asyncio.run(module_volume_setup.copy_data(cluster, volume))
+        assert "/dev/drbd0 " in env.sh("n1", "cat /proc/mounts")
+        volume = asyncio.run(module_volume_setup.plan_volume(cluster, "db", ANSWERS, NODES))
+        asyncio.run(module_volume_setup.create_volume(cluster, volume))
+        asyncio.run(module_volume_setup.copy_data(cluster, volume, lines.append))
+    assert [part["resumed"] for part in parts] == [0, CHUNK_BYTES, 2 * CHUNK_BYTES]
+    assert has_message(lines[-1], "progress.time_left")
 
 
 @proves("D1")
@@ -53,7 +80,7 @@ def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: D
     asyncio.run(module_volume_setup.create_volume(cluster, new_volume))
     for name in NODES:
         speed_up_resync(env, name)
-    asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
+    copy_with_interruption(env, new_volume)
     env.wait_disks("n1", "UpToDate/UpToDate")
     assert env.run_driver("n1", "start")["state"] == "Running"
     assert env.sh("n1", DESCRIBE_DATA) == before
@@ -64,6 +91,7 @@ def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: D
     until(
         lambda: env.run_driver("n2", "start")["state"] == "Running", SLOW_TIMEOUT, "the power cut to be seen", every=1.0
     )
+    assert env.sh("n2", f"cksum {DATA_DIR}/big") == before.splitlines()[-1]
     assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]
 
 
