@@ -55,6 +55,8 @@ class UnitSet:
     """The units of each group, in start order."""
     omissions: list[str] = field(default_factory=list)
     """A message for each resource that does not run."""
+    changes: list[str] = field(default_factory=list)
+    """A message for each resource whose settings do not apply as they do in the cluster."""
 
 
 def unit_name(cluster: str, group: str, resource: str) -> str:
@@ -108,6 +110,17 @@ def render_group(
         if service and obj.WhichOneof("kind") in ("virtual_ip", "shared_disk"):
             probes = _list_probes(objects if obj.HasField("shared_disk") else [obj], node)
             service = (*(f"ExecStartPre={command_line(*argv)}" for argv in probes if is_probe_usable(argv)), *service)
+        if obj.HasField("database"):
+            result.changes.append(
+                msg(
+                    "standalone.timeouts_replaced",
+                    "{name} may take {hours} hours to start or stop, because its own timeouts need hasys to watch its "
+                    "progress; if it hangs, run 'systemctl kill {unit}'",
+                    name=label,
+                    hours=DATABASE_TIMEOUT_SECONDS // 3600,
+                    unit=unit_name(cluster, name, key),
+                )
+            )
         unit = units[key] = unit_name(cluster, name, key)
         order = [f"After={other}" for other in needed]
         is_jobs = obj.HasField("scheduled_jobs")

@@ -103,5 +103,7 @@ def test_unit_of_the_jobs_opens_and_closes_their_gate(monkeypatch: pytest.Monkey
 
 def test_database_is_not_killed_during_a_long_recovery_or_shutdown() -> None:
     spec = {"start": ["up"], "stop": ["down"], "start_timeout": {"seconds": 300}, "stop_timeout": {"seconds": 120}}
-    lines = render(db=("database", spec)).files["standalone-c.web.db.service"].splitlines()
+    result = render(db=("database", spec))
+    assert has_message(result.changes[0], "standalone.timeouts_replaced", name="web/db")
+    lines = result.files["standalone-c.web.db.service"].splitlines()
     assert [line for line in lines if line.startswith("Timeout")] == ["TimeoutStartSec=86400", "TimeoutStopSec=86400"]

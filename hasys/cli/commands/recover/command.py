@@ -373,7 +373,7 @@ def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_
             names=", ".join(plan.unit_set.units),
         )
     )
-    for line in plan.unit_set.omissions:
+    for line in (*plan.unit_set.omissions, *plan.unit_set.changes):
         echo(line)
     _print_risks(risks)
     if dry_run:
