@@ -295,6 +295,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         cancels=spec.cancels,
         job_wait=spec.job_wait.seconds,
         is_internal=spec.internal and spec.type in (pb.OperationSpec.Run, pb.OperationSpec.Cancel),
+        is_renewal=spec.internal and spec.type == pb.OperationSpec.Stop,
     )
 
 

@@ -75,6 +75,8 @@ class Operation:
     """For ``SWITCHOVER`` and ``DRAIN``, the longest time in seconds to wait for running scheduled jobs."""
     is_internal: bool = False
     """For ``RUN`` and ``CANCEL``, whether hasys itself has requested it and not an operator."""
+    is_renewal: bool = False
+    """For ``STOP``, whether it only extends a timed stop, and does not wait until the group has stopped."""
     denied: str = ""
     """Why the requester is no longer authorized for this operation. Empty if they still are."""
 

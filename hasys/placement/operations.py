@@ -314,10 +314,10 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
     group = builder.groups[op.group]
     assignment = group.assignment
     if assignment.stopped and assignment.cause == op.cause and 0 < group.record.starts_at < op.until:
-        # A site move renews its timed stops for as long as one of them makes progress.
         builder.set_group_record(op.group, replace(group.record, starts_at=op.until))
-        builder.finish_operation(op, True, msg("placement.stop_extended", "the timed stop was extended"))
-        return ""
+        if op.is_renewal:  # A site move renews its timed stops for as long as one of them makes progress.
+            builder.finish_operation(op, True, msg("placement.stop_extended", "the timed stop was extended"))
+            return ""
     if assignment.stopped:
         builder.start_operation(op, assignment.epoch)
         return ""

@@ -15,12 +15,12 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.util.commands import IdleTimeout
-from hasys.util.waiting import Attempts, poll_async, timed_out
+from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation_or_raise, wait_for_stop
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
-from hasys.workflows.resource_progress import timeout_unless_progressing, watching_progress
+from hasys.workflows.resource_progress import ResyncWatch, timeout_unless_progressing, watching_progress
 from hasys.workflows.tracking import TrackedCommand, track_command
 
 if TYPE_CHECKING:
@@ -33,6 +33,8 @@ _READY_TIMEOUT_SECONDS = 10.0
 _AUTO_RESTART_MARGIN_SECONDS = 30.0
 """The groups restart automatically this long after the stop time, unless they were started earlier."""
 STOP_TIMEOUT_SECONDS = IdleTimeout(120.0)
+_MOVE_REASON = msg("site_switchover.stop_reason", "switchover to another site")
+_YIELD_REASON = msg("site_switchover.yield_reason", "yielding to another site")
 FIRST_SITE_LABEL = msg("site_switchover.first_site", "the first site")
 
 
@@ -81,7 +83,7 @@ async def execute_site_switchover(
 ) -> None:
     """Synchronize the replicas, stop the groups, move the leadership, and wait until the groups run again."""
     target = plan.leader
-    await _sync_replicas(cluster, target.name)
+    await _sync_replicas(cluster, plan)
     groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
     names = [group.name for group in groups]
     # A repeated move is no remedy: it cannot bring the replicas of stopped groups in sync.
@@ -102,16 +104,21 @@ def should_stay_stopped(group: api.GroupView) -> bool:
     return group.stopped or (group.paused and group.phase == "Stopped")
 
 
-async def _sync_replicas(cluster: Client, target: str) -> None:
-    """Bring the replicas at the site in sync while the groups still run. Raises ``Refused`` after a timeout."""
-
-    async def explain() -> str:
+async def _sync_replicas(cluster: Client, plan: SiteSwitchoverPlan) -> None:
+    """Bring the replicas at the site in sync while the groups still run. Raises ``Refused`` if they stop gaining."""
+    attempts, obstacles = Attempts(SYNC_TIMEOUT_SECONDS), ""
+    watches = [ResyncWatch(node, IdleTimeout(SYNC_TIMEOUT_SECONDS)) for node in set(plan.destinations.values())]
+    async for _ in attempts:
         try:
-            return join_texts("; ", get_prose(await cluster.move_site(target, prepare=True), "waits"))
+            response = await cluster.move_site(plan.leader.name, prepare=True)
+            if not response.waits:
+                return
+            obstacles, status = join_texts("; ", get_prose(response, "waits")), await cluster.status()
+            for watch in watches:
+                watch.extend(attempts, status)
         except (Conflict, Unavailable, Unknown) as error:
-            return str(error) or repr(error)
-
-    await poll_async(explain, SYNC_TIMEOUT_SECONDS, error=_not_ready_error)
+            obstacles = str(error) or repr(error)
+    raise _not_ready_error(obstacles)
 
 
 def _not_ready_error(reason: str) -> Refused:
@@ -178,14 +185,14 @@ async def _stop_groups_and_move_leadership(
     try:
         for name in names:
             stopped.append(name)
-            await cluster.create_operation(_timed_stop(name, lasts))
+            await cluster.create_operation(_timed_stop(name, lasts, _MOVE_REASON))
         async with watching_progress(cluster, stop_timeout, names, progress.set, on_progress=on_progress):
             while (obstacles := await _request_site_switchover(cluster, target, clock() < renewed_at + lasts)) != "":
                 if await _are_all_stopped(cluster, names):  # No replica catches up now: waiting extends the outage.
                     deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
                 elif obstacles and progress.is_set() and (now := clock()) >= renewed_at + stop_timeout / 2:
                     progress.clear()
-                    await _renew_stops(cluster, names, lasts)
+                    await _renew_stops(cluster, names, lasts, _MOVE_REASON)
                     renewed_at, deadline = now, now + stop_timeout
                 if clock() >= deadline and obstacles is not None:
                     raise Refused(
@@ -201,19 +208,20 @@ async def _stop_groups_and_move_leadership(
         raise
 
 
-def _timed_stop(group: str, seconds: float) -> pb.OperationSpec:
-    reason = msg("site_switchover.stop_reason", "switchover to another site")
+def _timed_stop(group: str, seconds: float, reason: str) -> pb.OperationSpec:
     return pb.OperationSpec(type=pb.OperationSpec.Stop, group=group, reason=reason, lasts=duration(seconds))
 
 
-async def _renew_stops(cluster: Client, names: Sequence[str], seconds: float) -> None:
+async def _renew_stops(cluster: Client, names: Sequence[str], seconds: float, reason: str) -> None:
     """Keep the groups stopped for another ``seconds``, except those that an operator has started meanwhile.
 
     Each renewal is awaited, because one that took effect after the move would stop its group at the new site.
     """
     for group in (await cluster.status()).groups:
         if group.name in names and group.stopped:
-            await run_operation_or_raise(cluster, _timed_stop(group.name, seconds), _AUTO_RESTART_MARGIN_SECONDS)
+            renewal = _timed_stop(group.name, seconds, reason)
+            renewal.internal = True
+            await run_operation_or_raise(cluster, renewal, _AUTO_RESTART_MARGIN_SECONDS)
 
 
 async def _are_all_stopped(cluster: Client, names: Sequence[str]) -> bool:
@@ -297,36 +305,38 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
     """
     status = await cluster.status()
     stopping = serving_groups(status) if status.cluster.rival else []
+    clock, lasts = asyncio.get_running_loop().time, timeout + _AUTO_RESTART_MARGIN_SECONDS
 
     async def wait_until_stopped() -> None:
-        nonlocal status
-        while serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # There is no event to wait for.
-            await asyncio.sleep(_POLL_SECONDS)
+        nonlocal status, deadline
+        progress = asyncio.Event()
+        try:
+            async with (
+                asyncio.timeout_at(deadline) as limit,
+                watching_progress(cluster, timeout, stopping, progress.set),
+            ):
+                while serving_groups(status := await cluster.status()):
+                    # Without a competing site, the answer may come from the site that continues.
+                    if progress.is_set() and status.cluster.rival and clock() >= deadline - timeout / 2:
+                        progress.clear()
+                        limit.reschedule(deadline := clock() + timeout)
+                        await _renew_stops(cluster, stopping, lasts, _YIELD_REASON)
+                    await asyncio.sleep(_POLL_SECONDS)
+        except TimeoutError:
+            names = ", ".join(serving_groups(status))
+            obstacle = msg("site_switchover.groups_not_stopped", "{names} not stopped yet", names=names)
+            raise timed_out(timeout, obstacle) from None
 
     # Starting the groups would let both sites serve again. Without a name, the site that answers would step down.
     site = status.cluster.home or next((node.name for node in status.nodes if not node.site), status.cluster.leader)
     site = status.cluster.leader if describe_competing_survivors(status) else site
     async with _track(cluster, stopping, "hasys site yield", f"hasys site yield {site}") as tracked:
-        deadline = asyncio.get_running_loop().time() + timeout
+        deadline = clock() + timeout
         try:
             for name in stopping:
-                spec = pb.OperationSpec(
-                    type=pb.OperationSpec.Stop,
-                    group=name,
-                    reason=msg("site_switchover.yield_reason", "yielding to another site"),
-                    lasts=duration(timeout + _AUTO_RESTART_MARGIN_SECONDS),
-                )
-                await cluster.create_operation(spec)
+                await cluster.create_operation(_timed_stop(name, lasts, _YIELD_REASON))
             if stopping:
-                await with_timeout(
-                    timeout,
-                    wait_until_stopped(),
-                    lambda: msg(
-                        "site_switchover.groups_not_stopped",
-                        "{names} not stopped yet",
-                        names=", ".join(serving_groups(status)),
-                    ),
-                )
+                await wait_until_stopped()
             response = await cluster.yield_site()  # Its error explains a refusal.
         except BaseException:
             await restart_groups(cluster, stopping, deadline)

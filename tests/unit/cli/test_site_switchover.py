@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from typing import cast
 
 import pytest
@@ -12,7 +13,8 @@ import pytest
 from hasys.api.schema.kinds import wrap
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.commands.site_move import _describe_plan
-from hasys.model.errors import Refused
+from hasys.model.errors import Refused, TimedOut
+from hasys.util.commands import IdleTimeout
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.sites import switchover
@@ -158,3 +160,47 @@ def test_move_is_cancelled_by_a_hung_stop_or_an_explicit_limit(timeout: float, e
         run_site_move(leader, timeout)
     kind, _, time = leader.operations[-1]
     assert (kind, earliest <= time <= latest) == ("Start", True)
+
+
+class YieldingLeader(SlowStopLeader):
+    """A leader that has met a competing site."""
+
+    async def status(self) -> api.StatusResponse:
+        await asyncio.sleep(2)
+        assert all(virtual_time.now() < time for time in self._starts_at.values()), "a timed stop has expired"
+        status = await super().status()
+        status.cluster.rival = "dr1"
+        if virtual_time.now() > 3600:
+            status.groups[-1].phase = "Stopped"
+        return status
+
+    async def yield_site(self) -> api.YieldSiteResponse:
+        return api.YieldSiteResponse()
+
+
+@pytest.mark.parametrize(
+    ("hangs_at", "timeout", "last", "earliest"),
+    [(math.inf, IdleTimeout(300), "Stop", 3440), (1000, IdleTimeout(300), "Start", 1300), (1000, 300, "Start", 300)],
+)
+def test_yield_waits_while_a_stop_makes_progress(hangs_at: float, timeout: float, last: str, earliest: int) -> None:
+    leader = YieldingLeader(hangs_at)
+    with pytest.raises(TimedOut) if last == "Start" else nullcontext():
+        virtual_time.run(switchover.stop_groups_and_step_down(cast(ClusterClient, leader), timeout))
+    kind, _, time = leader.operations[-1]
+    assert (kind, earliest <= time <= earliest + 165) == (last, True)
+
+
+class LaggingLeader(FakeLeader):
+    """A leader whose replica on dr1 gains on its primary for 100 s."""
+
+    async def status(self) -> api.StatusResponse:
+        status, lag = await super().status(), max(1, 100 - int(virtual_time.now()))
+        status.groups[0].resources.add().database.replicas.add(node="dr1", lag={"replay_bytes": lag})
+        return status
+
+
+def test_sync_before_a_move_lasts_while_the_replica_gains() -> None:
+    run_site_move(leader := LaggingLeader(in_sync_at=120))
+    assert leader.operations[0][2] >= 120
+    with pytest.raises(Refused, match=pattern("site_switchover.not_ready")):
+        run_site_move(LaggingLeader(in_sync_at=140))

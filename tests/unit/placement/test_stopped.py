@@ -100,3 +100,12 @@ def test_only_its_repetition_extends_a_timed_stop(starts_at: int, actor: str, un
     stopped = with_changes(WEB, record=replace(STOPPED, starts_at=starts_at))
     decision = decide_operation(OperationType.STOP, stopped, actor, until=until)
     assert decision.groups.get("web", stopped.record).starts_at == expected
+
+
+@pytest.mark.parametrize("is_renewal", [False, True])
+def test_repeated_timed_stop_waits_for_the_group_unless_it_is_a_renewal(is_renewal: bool) -> None:
+    record = decide_operation(OperationType.STOP, WEB, until=900).groups["web"]
+    stopping = replace(WEB, record=record, seen=replace(WEB.seen, may_hold=frozenset({"n1"})))
+    decision = decide_operation(OperationType.STOP, stopping, until=960, is_renewal=is_renewal)
+    assert decision.groups["web"].starts_at == 960
+    assert decision.operations["op"].is_running != is_renewal
