@@ -784,6 +784,11 @@ _REASONS = (
         advice="Let hasys start the server: disable its unit, and do not start it manually.",
     ),
     EventReason(
+        "TimeoutExtended", N, "{resource} gets more time to start or stop on {node}: {cause}",
+        meaning="A start, a stop or a file system check has outlasted its timeout. hasys waits for as long as it makes "
+        "progress, which `hasys status` shows.",
+    ),
+    EventReason(
         "MountUsersKilled", W, "{resource} was forcibly unmounted on {node}: {cause}",
         meaning="Processes kept the file system busy beyond killAfter, or during a forced stop, and were killed.",
         advice="Make the program that used the file system a resource of the group, so that it stops with the group.",

@@ -28,15 +28,21 @@ class Deadline:
     """The time at which work has made no progress for ``timeout`` seconds.
 
     The ``probe`` runs in the background inside an ``async with`` block. Without one, the deadline is fixed.
+    ``on_overrun`` receives the timeout once, at the first progress after a fixed deadline would have passed.
     """
 
     def __init__(
-        self, timeout: float, probe: ProgressProbe | None = None, on_progress: Callable[[str], None] = lambda _: None
+        self,
+        timeout: float,
+        probe: ProgressProbe | None = None,
+        on_progress: Callable[[str], None] = lambda _: None,
+        on_overrun: Callable[[float], None] | None = None,
     ) -> None:
         self.timeout = timeout
         self.interval = min(MAX_POLL_SECONDS, timeout / 5)
-        self.time = anyio.current_time() + timeout
-        self._probe, self._on_progress = probe, on_progress
+        self.began = anyio.current_time()
+        self.time = self.began + timeout
+        self._probe, self._on_progress, self._on_overrun = probe, on_progress, on_overrun
         self._scope = anyio.CancelScope()
         self._tasks: TaskGroup | None = None
         self._watch_scope = anyio.CancelScope(shield=True)  # The block may shield its work from a cancellation too.
@@ -73,6 +79,9 @@ class Deadline:
                     if progress := await probe():
                         self.move_to(max(self.time, anyio.current_time() + self.timeout))
                         self._on_progress(progress)
+                        if self._on_overrun and anyio.current_time() > self.began + self.timeout:
+                            on_overrun, self._on_overrun = self._on_overrun, None
+                            on_overrun(self.timeout)
                 except Exception:  # The work can still end in time.
                     log.exception("cannot check the progress of a start or stop")
 

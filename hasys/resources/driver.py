@@ -8,6 +8,7 @@ from dataclasses import field, replace
 from enum import Enum, auto
 from typing import ClassVar, TypeAlias
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import ResourceState
 from hasys.model.value_class import ordered_value_class, value_class
@@ -241,6 +242,11 @@ class Driver(ABC):
         """Show what a start or stop is doing, and make the leader and the commands that wait for it wait longer."""
         if self._condition.state in (State.STARTING, State.STOPPING):
             self.set_state(self._condition.state, message, progress=self._condition.progress + 1)
+
+    def report_overrun(self, timeout: float) -> None:
+        """Record that a start or stop continues beyond its timeout, because it makes progress."""
+        cause = msg("resource.timeout_extended", "it still makes progress after {seconds:g} s", seconds=timeout)
+        self.context.record_event("TimeoutExtended", cause)
 
     def take_over(self, previous: Driver) -> None:
         """Continue from the state of the ``previous`` driver. See :meth:`can_take_over`."""

@@ -115,7 +115,7 @@ class ScriptedService(Service):
             record
         )  # By an earlier agent.
         async with Deadline(
-            duration_field_seconds(self._config.start, "timeout"), self._probe, self.on_progress
+            duration_field_seconds(self._config.start, "timeout"), self._probe, self.on_progress, self.on_overrun
         ) as deadline:
             if not (in_progress and await self._wait_until_up(deadline)):
                 await self._run_start_script(deadline)
@@ -249,7 +249,7 @@ class ScriptedService(Service):
         the rest of the script's timeout, and a signal in case the script never reached it.
         """
         timeout = duration_field_seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
-        async with Deadline(timeout, None if force else self._probe, self.on_progress) as deadline:
+        async with Deadline(timeout, None if force else self._probe, self.on_progress, self.on_overrun) as deadline:
             error = "" if force else await self.stop_gracefully(deadline)
             if not force and not error:
                 await self._wait_for_shutdown(timeout / 2)

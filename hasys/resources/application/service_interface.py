@@ -125,6 +125,8 @@ class Service(ABC):
         """The callback that :meth:`wait_for_exit` calls when :attr:`status` changes."""
         self.on_progress: Callable[[str], None] = lambda message: None
         """The callback for each sign that a long start or stop makes progress."""
+        self.on_overrun: Callable[[float], None] = lambda timeout: None
+        """The callback for a start or stop that has outlasted its timeout."""
 
     async def warm_up(self) -> None:
         """Do slow work of the start in advance. Unlike the other methods, this one may run beside :meth:`start`."""

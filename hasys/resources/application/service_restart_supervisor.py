@@ -104,6 +104,7 @@ class SupervisedDriver(Driver):
         self._service = service
         self._service.on_change = self._update_condition_from_status
         self._service.on_progress = self.report_progress
+        self._service.on_overrun = self.report_overrun
         self._start_time_passed = False
         """Whether the service has stayed up for its start time."""
         self._has_run = False

@@ -7,7 +7,6 @@ of those.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -24,7 +23,8 @@ from hasys.resources.application.service_restart_supervisor import RestartPolicy
 from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State, Supervision
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
-from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.resources.postgresql.replica import STOP_TIMEOUT_SECONDS, PostgresReplica
+from hasys.resources.postgresql.server import RECOVERY_STALL_SECONDS
 from hasys.v1 import objects_pb2 as pb
 
 FULL_DISK_RETRY_SECONDS = 3.0
@@ -186,7 +186,8 @@ class PostgreSQLDriver(Driver):
         self._handle.on_change = lambda: None
 
     async def stop(self, *, force: bool) -> None:
-        async with Deadline(math.inf, DiskProbe(Cgroup(self._handle.cgroup)), self._report_stop_progress):
+        disk = DiskProbe(Cgroup(self._handle.cgroup))
+        async with Deadline(STOP_TIMEOUT_SECONDS, disk, self._report_stop_progress, self.report_overrun):
             await self._handle.stop(force=force)
         self._handle.on_change = lambda: None
         self._paths.delete_record()
@@ -201,9 +202,15 @@ class PostgreSQLDriver(Driver):
         disk = DiskProbe(Cgroup(self._handle.cgroup))
 
         async def probe() -> str:
-            return await disk() if self.condition.state is State.STARTING else ""
+            if self.condition.state is State.STARTING:
+                return await disk()
+            deadline.began = anyio.current_time()  # A later recovery counts from its own start.
+            return ""
 
-        return Deadline(math.inf, probe, lambda _: self.report_progress(self.condition.message))
+        deadline = Deadline(
+            RECOVERY_STALL_SECONDS, probe, lambda _: self.report_progress(self.condition.message), self.report_overrun
+        )
+        return deadline
 
     def _report_replica_status(self, replica: PostgresReplica) -> None:
         status = replica.status

@@ -227,10 +227,12 @@ class SystemdService(Service):
                 if not code or (output and not await self._has_systemd_timed_out(deadline)):
                     return code, output
         await self.stop_gracefully()  # The next start would join this job and might wait forever.
-        return 1, msg("systemd_unit.start_timeout", "did not start within {seconds:g} s", seconds=self._start_timeout)
+        return 1, msg("systemd_unit.start_timeout", "did not start within {seconds:g} s", seconds=deadline.timeout)
 
     def _job_deadline(self, timeout: float, status: UnitStatus) -> job_progress.JobDeadline:
-        return job_progress.JobDeadline(timeout, status, self.paths.cgroup, self._query_unit, self.on_progress)
+        return job_progress.JobDeadline(
+            timeout, status, self.paths.cgroup, self._query_unit, self.on_progress, self.on_overrun
+        )
 
     async def _has_systemd_timed_out(self, deadline: job_progress.JobDeadline) -> bool:
         return deadline.has_yielded and (await self._query_unit())["Result"] == "timeout"
@@ -482,7 +484,7 @@ class SystemdService(Service):
             "systemd_unit.killed_after_timeout",
             "{unit} was killed because it did not stop within {seconds:g} s",
             unit=self._unit,
-            seconds=self._stop_timeout,
+            seconds=deadline.timeout,
         )
 
     async def stop(self, *, force: bool) -> str:

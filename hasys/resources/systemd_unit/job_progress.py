@@ -44,6 +44,10 @@ def timeout_for_systemd(status: UnitStatus, seconds: float) -> float:
     return (seconds if find_database(status) in ("", "mariadb") else BACKSTOP_SECONDS) + TIMEOUT_MARGIN_SECONDS
 
 
+def _can_notify(status: UnitStatus) -> bool:
+    return status["NotifyAccess"] not in ("", "none")
+
+
 async def is_recovering(status: UnitStatus) -> bool:
     """Return whether PostgreSQL still recovers. Debian's unit counts as started after a minute in any case."""
     if find_database(status) != "postgresql" or not status["MainPID"]:
@@ -67,15 +71,16 @@ class JobDeadline(Deadline):
         cgroup: Cgroup,
         query_unit: Callable[[], Awaitable[UnitStatus]],
         on_progress: Callable[[str], None],
+        on_overrun: Callable[[float], None],
     ) -> None:
-        super().__init__(timeout, self._check, on_progress)
+        super().__init__(timeout, self._check, on_progress, on_overrun)
         self.has_yielded = False
         """Whether systemd's timer was given the chance to expire first."""
         self._query_unit = query_unit
         # Debian's unit ends all sessions at once, so only replicas remain connected.
         may_serve = not status["Id"].startswith("postgresql@")
         self._disk = DiskProbe(cgroup, unless_serving=may_serve) if find_database(status) else None
-        self._can_notify = status["NotifyAccess"] not in ("", "none")
+        self._can_notify = _can_notify(status)
         self._phase, self._phase_since = ("", ""), 0.0
         self._earliest = self.time
         """The deadline without the time that systemd has granted."""

@@ -391,7 +391,7 @@ class SharedDiskDriver(Driver):
         cgroup, activity = self._paths.helper_cgroup, self.condition.message
         probe = DiskProbe(cgroup) if timeout_field == "check_timeout" else None
         async with Deadline(
-            timeout, probe, lambda text: self.report_progress(concat(activity, ": ", text))
+            timeout, probe, lambda text: self.report_progress(concat(activity, ": ", text)), self.report_overrun
         ) as deadline:
             result = await script_runner.run(CommandSpec(argv), cgroup, output_files.pipe_path(file), deadline)
         self._paths.outputs.drain_pipe_to_file(file)

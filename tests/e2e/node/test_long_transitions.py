@@ -166,6 +166,7 @@ def test_service_gets_the_time_that_it_requests_from_systemd(cluster: Cluster) -
     shell(cluster, "systemctl daemon-reload; systemctl stop hasys-demo-n1; test -e /run/flushed")
     cluster.wait_running("app", "n2")
     assert list_trouble(cluster, "app") == []
+    assert "TimeoutExtended" in cluster.hasys("events", "-g", "app", "-o", "json")
 
     shell(cluster, "echo 12 >/run/seconds; touch /run/hang", "n2")
     cluster.hasys("stop", "app", "--yes", timeout=60)

@@ -431,23 +431,22 @@ async def test_missing_systemd_is_reported(harness: DriverHarness) -> None:
 WORKING_DATABASE = """
 import os, signal, socket, sys, time
 
-def work():
+def work(until):
     with open("data", "wb", buffering=0) as file:
-        end = time.monotonic() + 5.5
-        while time.monotonic() < end:
+        while not os.path.exists(until):
             os.pwrite(file.fileno(), bytes(1 << 17), 0)
             time.sleep(0.05)
 
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 if not sys.argv[1:]:
-    work()
+    work("overrun-1")
 open("ready", "w").close()
 if sys.argv[1:]:
     server, client = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
     server.bind("sock"), server.listen(), client.connect("sock")
     session = server.accept()
 signal.sigwait([signal.SIGTERM])
-work()
+work("overrun-2")
 open("flushed", "w").close()
 """
 
@@ -456,6 +455,13 @@ open("flushed", "w").close()
 async def test_database_outlasts_its_timeouts_while_it_works_without_clients(
     harness: DriverHarness, client: str
 ) -> None:
+    """The server works until the driver reports that the timeout has passed, so no two timers race."""
+    events = []
+
+    def record_event(reason: str, cause: str) -> None:
+        events.append(reason)
+        (harness.directory / f"overrun-{len(events)}").touch()
+
     server = shlex.join([sys.executable, "-Sc", WORKING_DATABASE])
     spec = pb.DatabaseSpec(
         start=["sh", "-c", f"{server} {client} & echo $! >pid; until [ -e ready ]; do sleep 0.1; done"],
@@ -467,8 +473,9 @@ async def test_database_outlasts_its_timeouts_while_it_works_without_clients(
         restart=FAST_RESTART,
     )
     context, paths = harness.driver_context(1)
-    driver = application.create_database_driver(context, spec, paths)
+    driver = application.create_database_driver(replace(context, record_event=record_event), spec, paths)
     async with running(driver):
         assert (driver.condition.state, driver.condition.restarts) == (State.RUNNING, 0)
     await driver.stop(force=False)
+    assert events.count("TimeoutExtended") == (0 if client else 2)
     assert (harness.directory / "flushed").exists() == (not client)
