@@ -44,6 +44,12 @@ def timeout_for_systemd(status: UnitStatus, seconds: float) -> float:
     return (seconds if find_database(status) in ("", "mariadb") else BACKSTOP_SECONDS) + TIMEOUT_MARGIN_SECONDS
 
 
+def default_timeout(status: UnitStatus, name: str, seconds: float) -> float:
+    """Return the timeout for a manifest without one. An extension shows only after the unit's own timeout ``name``."""
+    can_extend = _can_notify(status) and find_database(status) in ("", "mariadb")
+    return max(seconds, status.get_seconds(name.replace("Sec", "USec"))) if can_extend else seconds
+
+
 def _can_notify(status: UnitStatus) -> bool:
     return status["NotifyAccess"] not in ("", "none")
 

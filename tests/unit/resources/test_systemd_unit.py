@@ -576,6 +576,9 @@ async def test_stopped_target_does_not_excuse_a_crash(tmp_path: Path, result: st
     [
         pytest.param("main", "1min 35s", 5000, 5000, id="extended"),
         pytest.param("main", "1min 35s", 95, 95, id="not extended"),
+        pytest.param("main", "15min", 5000, 5000, id="long timer extended"),
+        pytest.param("main", "15min", 900, 900, id="long timer not extended"),
+        pytest.param("none", "15min", 900, 90, id="long timer without notifications"),
         pytest.param("main", "infinity", 5000, 90, id="no timer"),
         pytest.param("none", "1min 35s", 95, 90, id="cannot notify"),
     ],
@@ -590,7 +593,8 @@ async def test_start_lasts_as_long_as_systemd_extends_it(
     async with running(tmp_path, prepare) as harness:
         await anyio.sleep(gives_up - 11)
         assert harness.starts == 1
-        assert bool(harness.driver.condition.progress) == (gives_up > 100)
+        assert bool(harness.driver.condition.progress) == (gives_up > 1000)
+        assert harness.events == ["TimeoutExtended"] * (gives_up > 1000)
         if gives_up == expires:
             harness.systemd.properties["Result"] = "timeout"
         await anyio.sleep(4)
