@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import volume_steps
@@ -11,7 +12,7 @@ from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, UP_TO_DATE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
-from hasys.model.errors import Refused, TimedOut
+from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.model.progress import format_time_left
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
@@ -19,6 +20,8 @@ from hasys.workflows.volumes.lookup import VolumeInfo, query_states
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
+
+VERIFY_REPORT_SECONDS = 60.0
 
 
 async def connect(
@@ -181,7 +184,7 @@ async def verify(
         )
     node = next((node for node, state in by_node.items() if state["role"] == PRIMARY), volume.nodes[0])
     while True:
-        state = await call_step(cluster, node, volume_steps.verify(*volume.drbd), description)
+        state = await _follow_verification(cluster, node, volume, description, on_progress)
         peer = state["peers"][0]
         if _disconnected_nodes({node: state}) or {state["disk"], peer["disk"]} != {UP_TO_DATE}:
             raise Refused(
@@ -194,16 +197,7 @@ async def verify(
             )
         if not peer["state"].startswith("Verify"):
             break
-        if peer["left"] is None:  # DRBD has no estimate while the comparison is stalled.
-            continue
-        on_progress(
-            msg(
-                "volume_workflow.verify_progress",
-                "{volume}: {time} left",
-                volume=volume.name,
-                time=format_time_left(peer["left"]),
-            )
-        )
+        _report_time_left(volume, state, on_progress)
     if not peer["behind"]:
         on_progress(
             msg("volume_workflow.replicas_identical", "{volume}: the replicas are identical", volume=volume.name)
@@ -237,6 +231,32 @@ async def verify(
             node=node,
         )
     )
+
+
+async def _follow_verification(
+    cluster: Client, node: str, volume: VolumeInfo, description: str, on_progress: ProgressCallback
+) -> VolumeState:
+    """Run one long step, and report the progress meanwhile. Short steps could miss an interruption between them."""
+
+    async def report() -> None:
+        while True:
+            await asyncio.sleep(VERIFY_REPORT_SECONDS)
+            with suppress(HasysError):  # The long step reports the errors that matter.
+                state = await call_step(cluster, node, volume_steps.state(*volume.drbd), description)
+                _report_time_left(volume, state, on_progress)
+
+    task = asyncio.create_task(report())
+    try:
+        return await call_step(cluster, node, volume_steps.verify(*volume.drbd), description)
+    finally:
+        task.cancel()
+
+
+def _report_time_left(volume: VolumeInfo, state: VolumeState, on_progress: ProgressCallback) -> None:
+    for peer in state.get("peers", ()):
+        if peer["left"] is not None:  # DRBD has no estimate while the comparison is stalled.
+            left = format_time_left(peer["left"])
+            on_progress(msg("volume_workflow.verify_progress", "{volume}: {time} left", volume=volume.name, time=left))
 
 
 def _disconnected_nodes(by_node: dict[str, VolumeState]) -> list[str]:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hasys.api.schema.node_steps import volume_steps
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.workflows import replica_progress
 from hasys.workflows.node_calls import CallUnfinished
 from hasys.workflows.volumes import repair
-from tests.support.messages import pattern
+from tests.support.cli import virtual_time
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -55,3 +58,18 @@ async def test_interrupted_or_stalled_volume_comparison_does_not_report_identica
     monkeypatch.setattr(repair, "call_step", AsyncMock(side_effect=states))
     with pytest.raises(Refused, match=pattern(code)):
         await repair.verify(AsyncMock(), Mock(nodes=["n1"], drbd=("r0", "/dev/drbd0")), repair=False)
+
+
+def test_volume_comparison_shows_its_remaining_time_every_minute(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def call_step(_cluster: object, _node: str, call: Any, _reason: str) -> dict[str, Any]:
+        if call.step is volume_steps.state:
+            return {"peers": [{"left": 150 - virtual_time.now()}]}
+        await asyncio.sleep(150)
+        return _volume_state("Connected")
+
+    monkeypatch.setattr(repair, "query_states", AsyncMock(return_value={"n1": _volume_state("Connected")}))
+    monkeypatch.setattr(repair, "call_step", call_step)
+    volume, lines = Mock(nodes=["n1"], drbd=("r0", "/dev/drbd0")), list[str]()
+    virtual_time.run(repair.verify(AsyncMock(), volume, lines.append, repair=False))
+    for line, left in zip(lines[:-1], ("1m30s", "30s"), strict=True):
+        assert has_message(line, "volume_workflow.verify_progress", time=left)
