@@ -75,7 +75,7 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
 def remove_abandoned_mount(plan: VolumePlan) -> None:
     """Unmount the volume if a copy that was killed has left it mounted. Raises :class:`Refused`."""
     if (current_mount := provisioning.find_mount_point(plan.device)).startswith(TEMP_MOUNT_PREFIX):
-        volumes_host.run("umount", current_mount)
+        volumes_host.run("umount", current_mount, timeout=UNTIL_STALLED)
 
 
 @contextmanager
@@ -88,7 +88,7 @@ def mounted(plan: VolumePlan) -> Iterator[Path]:
         )
     volumes_host.run("drbdadm", "primary", plan.name)
     mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
-    volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point)
+    volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point, timeout=UNTIL_STALLED)
     try:
         yield Path(mount_point)
     finally:

@@ -16,6 +16,7 @@ from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, render_resou
 from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.util import systemd
+from hasys.util.commands import UNTIL_STALLED
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.waiting import Attempts
 
@@ -24,7 +25,7 @@ CONNECT_TIMEOUT_SECONDS = 40.0
 DEMOTE_TIMEOUT_SECONDS = 20.0
 """How long to retry a demotion. Programs such as udev briefly open a new device, which prevents it."""
 LONG_TIMEOUT_SECONDS = 3000.0
-"""The timeout for a command that processes a whole disk."""
+"""How long one step backs up a replica or follows a resync. The work continues after it."""
 _NEVER_WRITTEN = "Inconsistent"
 MKFS_COMMANDS = {"ext4": ("mkfs.ext4", "-q", "-E", "nodiscard"), "xfs": ("mkfs.xfs", "-q", "-K")}
 """Discard is disabled, because it would release the space that was reserved for an image file."""
@@ -54,9 +55,9 @@ def provision_replica(plan: VolumePlan, node: str) -> None:
         raise
     if volumes_host.run_unchecked("drbdadm", "get-gi", plan.name)[0]:
         # declines its prompt to overwrite data
-        volumes_host.run("drbdadm", "create-md", plan.name, timeout=LONG_TIMEOUT_SECONDS)
+        volumes_host.run("drbdadm", "create-md", plan.name, timeout=UNTIL_STALLED)
     install_unit(plan, replica)
-    volumes_host.run("drbdadm", "adjust", plan.name)
+    volumes_host.run("drbdadm", "adjust", plan.name, timeout=UNTIL_STALLED)
 
 
 def check_new_image(image: str, size: int) -> None:
@@ -134,7 +135,7 @@ def initialize_first_replica(plan: VolumePlan) -> None:
                 )
             )
         replace_file(formatting_marker, b"", PUBLIC_MODE)
-        volumes_host.run(*MKFS_COMMANDS[plan.fs], plan.device, timeout=LONG_TIMEOUT_SECONDS)
+        volumes_host.run(*MKFS_COMMANDS[plan.fs], plan.device, timeout=UNTIL_STALLED)
     formatting_marker.unlink(missing_ok=True)
     demote(plan)
 

@@ -12,6 +12,7 @@ from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import provisioning
 from hasys.util import systemd
+from hasys.util.commands import UNTIL_STALLED
 from hasys.util.files import sync_directory
 
 
@@ -77,12 +78,12 @@ def grow_file_system(resource: str, device: str) -> tuple[int, int]:
         raise Refused(
             msg("volume_step.not_mounted", "{device} is not mounted on this node; start its group first", device=device)
         )
-    volumes_host.run("drbdadm", "resize", resource)
+    volumes_host.run("drbdadm", "resize", resource, timeout=UNTIL_STALLED)
     after = volumes_host.size_of(device)
     if volumes_host.detect_contents(device) == "xfs":
-        volumes_host.run("xfs_growfs", mount_point, timeout=provisioning.LONG_TIMEOUT_SECONDS)
+        volumes_host.run("xfs_growfs", mount_point, timeout=UNTIL_STALLED)
     else:
-        volumes_host.run("resize2fs", device, timeout=provisioning.LONG_TIMEOUT_SECONDS)
+        volumes_host.run("resize2fs", device, timeout=UNTIL_STALLED)
     return before, after
 
 

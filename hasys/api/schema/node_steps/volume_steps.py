@@ -158,7 +158,7 @@ def may_extend(name: str, node: str, size: int) -> None:
     """Check that the backing storage can grow to ``size`` bytes."""
 
 
-@step("node volume extend")
+@step("node volume extend", timeout=LONGEST_TIMEOUT_SECONDS)
 def extend(name: str, node: str, size: int) -> None:
     """Grow the backing storage to ``size`` bytes."""
 
@@ -168,6 +168,6 @@ def grow(resource: str, device: str) -> Growth:
     """Grow the DRBD device and its file system."""
 
 
-@step("node volume unmake", reply=json_member("left"))
+@step("node volume unmake", reply=json_member("left"), timeout=LONGEST_TIMEOUT_SECONDS)
 def unmake(name: str, node: str, erase: bool) -> str:
     """Remove the node's replica from DRBD, and return where its data remains."""
