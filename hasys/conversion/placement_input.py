@@ -286,7 +286,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         command=escape_to_one_line(
             " ".join(spec.command) or msg("placement.process_restart", "restart of the {process}", process=spec.role)
         )[:MAX_COMMAND_CHARS],
-        timeout=_operation_timeout(spec),
+        timeout=_operation_timeout(spec) + status.run.progress_seconds,
         executor=spec.by,
         outcome=restore_codes(status.run.outcome, status.run.codes),
         succeeded=status.run.exited and status.run.exit_code == 0,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from hasys.api.schema.node_steps.base import (
+    PROGRESS_FILE_VARIABLE,
     Handlers,
     parse_command,
 )
@@ -55,6 +57,12 @@ def run_step(command: Sequence[str], handlers: Handlers, *, as_answer: bool) -> 
         raise
     except OSError as error:
         raise Refused(f"{error.filename or name}: {error.strerror or error}") from None
+
+
+def note_progress() -> None:
+    """Tell the agent that the work for which this step waits has advanced."""
+    if file := os.environ.get(PROGRESS_FILE_VARIABLE):
+        _write_answer(file, str(time.monotonic()))
 
 
 def require_root() -> None:

@@ -6953,7 +6953,7 @@ class OperationSpec(_message.Message):
     """For Cancel: the name of the operation to cancel."""
     internal: _builtins.bool
     """For Run: the command is one step of a hasys command, which reports the result itself. For Cancel: no person has
-    requested it, so the cancelled operation ends with a warning.
+    requested it, so the cancelled operation ends with a warning. For Stop: it only renews a timed stop.
     """
     wants_reply: _builtins.bool
     """For Run: the client reads `reply` in the result. For hasys's own commands."""
@@ -7132,6 +7132,7 @@ class RunResult(_message.Message):
     EXITED_FIELD_NUMBER: _builtins.int
     OUTPUT_FIELD_NUMBER: _builtins.int
     REPLY_FIELD_NUMBER: _builtins.int
+    PROGRESS_SECONDS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """A readable summary, such as "exit status 0"."""
@@ -7145,6 +7146,8 @@ class RunResult(_message.Message):
     """The node's answer to one of hasys's own commands, in an internal format of at most 64 KiB. A large one is removed
     after 64 further operations. Only administrators can read it.
     """
+    progress_seconds: _builtins.int
+    """While a long step of a hasys command runs: its age in seconds when it last made progress. Its timeout counts from then."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     def __init__(
@@ -7155,11 +7158,12 @@ class RunResult(_message.Message):
         exited: _builtins.bool = ...,
         output: _builtins.str = ...,
         reply: _builtins.str = ...,
+        progress_seconds: _builtins.int = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "exit_code", b"exit_code", "exited", b"exited", "outcome", b"outcome", "output", b"output", "reply", b"reply"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "exit_code", b"exit_code", "exited", b"exited", "outcome", b"outcome", "output", b"output", "progress_seconds", b"progress_seconds", "reply", b"reply"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -153,12 +153,17 @@ async def dismiss(cluster: Client, subject: str, command: str = "") -> None:
 async def wait_for_abandoned_steps(cluster: Client, texts: Collection[str], timeout: float) -> None:
     """Wait for the steps that a command left running on the nodes, because they could stop a restored service again.
 
-    Such a step has one of ``texts`` in its command line.
+    Such a step has one of ``texts`` in its command line. Its progress begins ``timeout`` again.
     """
-    async for _ in Attempts(timeout, POLL_SECONDS):
+    attempts, progress = Attempts(timeout, POLL_SECONDS), 0
+    async for _ in attempts:
         operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
-        pending = (item.spec for item in operations if item.status.state not in ("Succeeded", "Failed"))
-        nodes = {spec.node for spec in pending if any(text in shlex.join(spec.command) for text in texts)}
+        pending = (item for item in operations if item.status.state not in ("Succeeded", "Failed"))
+        steps = [item for item in pending if any(text in shlex.join(item.spec.command) for text in texts)]
+        previous, progress = progress, sum(item.status.run.progress_seconds for item in steps)
+        if progress > previous:
+            attempts.end_in(timeout)
+        nodes = {item.spec.node for item in steps}
         if not nodes or all(node.state == "Lost" for node in (await cluster.status()).nodes if node.name in nodes):
             return
 

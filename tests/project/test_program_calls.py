@@ -29,6 +29,7 @@ RULES = {
             "util/commands.py": "the definition",
             "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
             "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",
+            "node/protection/unit_jobs.py": "the wait ends when the unit makes no progress",
         },
     ),
 }

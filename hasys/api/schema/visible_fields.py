@@ -59,7 +59,8 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     ),
     "Author": Fields(all_groups="role name certificate person directory_groups"),
     "OperationStatus": Fields("state message started finished duration epoch run job_wait_until job_wait_node"),
-    "RunResult": Fields("outcome exit_code exited output", administrators="reply"),  # of a drill of visible groups
+    # The result of a drill of visible groups.
+    "RunResult": Fields("outcome exit_code exited output", administrators="reply progress_seconds"),
     "Node": Fields("metadata spec status"),
     "NodeSpec": Fields("role addresses api_port raft_port lease_port drained site copies"),
     "NodeStatus": Fields(

@@ -22,7 +22,7 @@ from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large,
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
 from hasys.api.server import proof_updates
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
-from hasys.model.cluster_level import NODE_REPLIES
+from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import escape_to_one_line
 from hasys.store.limits import MAX_OBJECT_BYTES, MAX_REPORTED_EVENT_BYTES
@@ -336,7 +336,11 @@ def _record_run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateM
         return "is not running", None
     new = copy_object(old)
     result = new.operation.status.run
+    if run.result.progress_seconds and machine.cluster_level >= LARGE_DATA:
+        result.progress_seconds = run.result.progress_seconds
+        return "", new
     result.CopyFrom(run.result)
+    result.ClearField("progress_seconds")
     result.output = run.result.output[-MAX_OUTPUT_CHARS:]
     if machine.cluster_level < NODE_REPLIES:
         result.ClearField("reply")

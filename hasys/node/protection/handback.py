@@ -20,6 +20,7 @@ from hasys.node.protection import manager_steps, takeover
 from hasys.node.protection.boot_units import POSTGRESQL_CONFIG_DIR, find_postgresql_config, restore_generated_start
 from hasys.node.protection.generated import handover
 from hasys.node.protection.programs import show_unit, systemctl
+from hasys.node.protection.unit_jobs import run_job
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
@@ -117,7 +118,7 @@ def _list_boot_units(unit: str, request: Handback) -> list[str]:
 def _start(unit: str) -> None:
     with suppress(Refused):  # systemd refuses if it has unloaded the unit, which also resets it.
         systemctl("reset-failed", "--", unit)
-    systemctl("start", "--", unit)
+    run_job("start", unit)
     if not (status := show_unit(unit)).is_active:
         raise Refused(
             msg(

@@ -11,6 +11,7 @@ from hasys.model.unit_status import UnitStatus
 from hasys.node.protection.boot_units import disable_generated_start
 from hasys.node.protection.generated import handover
 from hasys.node.protection.programs import show_unit, systemctl
+from hasys.node.protection.unit_jobs import run_job
 from hasys.util import systemd
 from hasys.util.files import read_or_empty
 
@@ -43,7 +44,7 @@ def take_over(request: Takeover) -> None:
     starters = {*status.get_list("WantedBy"), *status.get_list("RequiredBy")}
     if wrappers := sorted(starters.intersection(request.boot_units)):
         systemctl("disable", "--", *wrappers)
-    systemctl("stop", "--", *sockets, request.unit)
+    run_job("stop", *sockets, request.unit)
     for directory in request.directories:
         Path(directory).mkdir(parents=True, exist_ok=True)
 

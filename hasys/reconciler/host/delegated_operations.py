@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import NoneType
@@ -21,6 +22,7 @@ from hasys.api.schema.fence_levels import explain_shared_levels
 from hasys.api.schema.kinds import executing_node_of
 from hasys.api.schema.node_steps import group_steps, postgresql_steps  # noqa: F401  # Importing registers the steps.
 from hasys.api.schema.node_steps.base import (
+    PROGRESS_FILE_VARIABLE,
     CheckFailed,
     InAgent,
     NodeStep,
@@ -38,19 +40,21 @@ from hasys.api.schema.node_steps.replies import (
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
-from hasys.model.cluster_level import NODE_REPLIES
+from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.output_decoding import decode_output
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
 from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.host.process_restarter import ProcessRestarter
+from hasys.reconciler.host.step_progress import StepDeadline, is_long_step
 from hasys.resources import fence_agent, fence_sequence
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
+from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -245,11 +249,16 @@ class CommandExecutor:
         reply_file, environment = file.with_suffix(".reply"), dict(self._environment)
         if as_answer and spec.command[0] == "hasys":
             environment[REPLY_FILE_VARIABLE] = str(reply_file)
+        cgroup, notes = Cgroup(self._cgroup.path / f"run.{name}"), file.with_suffix(".progress")
+        deadline = Deadline(timeout)
+        if is_long_step(spec) and self._get_level() >= LARGE_DATA:  # An older leader takes any report for the result.
+            environment[PROGRESS_FILE_VARIABLE] = str(notes)
+            deadline = StepDeadline(timeout, DiskProbe(cgroup), notes, partial(self._report_progress, name))
         try:
             command = CommandSpec(_resolve_hasys_executable(spec.command), spec.user or "root", environment=environment)
-            result = await script_runner.run(
-                command, Cgroup(self._cgroup.path / f"run.{name}"), output_files.pipe_path(file), timeout
-            )
+            async with deadline:
+                limit = deadline if isinstance(deadline, StepDeadline) else timeout  # A short one counts from the exec.
+                result = await script_runner.run(command, cgroup, output_files.pipe_path(file), limit)
         except HasysError as e:
             return _build_result(str(e))
         finally:
@@ -258,9 +267,15 @@ class CommandExecutor:
             is_program = as_answer and REPLY_FILE_VARIABLE not in environment
             reply = self._answer_with_output(file) if is_program else read_or_empty(reply_file).decode()
             reply_file.unlink(missing_ok=True)
+            notes.unlink(missing_ok=True)
             self._outputs.remove(file)
         exited = result.code is not None
         return _build_result(result.cause, exited=exited, exit_code=result.code or 0, output=output_tail, reply=reply)
+
+    async def _report_progress(self, name: str, seconds: int) -> None:
+        run = api_pb2.RunReport(operation=name, result=pb.RunResult(progress_seconds=seconds))
+        with suppress(HasysError):  # The next report follows long before the leader gives up.
+            await self._report(AgentReport(runs=(run,)))
 
     def _answer_with_output(self, file: Path) -> str:
         """Return an answer with the whole output of a program, or "" if the end that a result includes is all of it."""

@@ -8,7 +8,8 @@ from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps.replies import MAX_REPLY_BYTES, Answer, too_large_message
 from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report_mutations
-from hasys.model.cluster_level import NODE_REPLIES
+from hasys.conversion.placement_input import operation_of
+from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.store.state_machine import LARGE_REPLY_OPERATIONS, ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -87,3 +88,14 @@ def test_old_large_replies_are_dropped_alike_after_a_replay_and_after_a_snapshot
     assert stored == ["small", "{}", "{}", "{}", *replies[4:]]
     assert replayed.machine.snapshot() == restored.machine.snapshot()
     assert replayed.machine._store.total_bytes == restored.machine._store.total_bytes
+
+
+def test_progress_postpones_the_leaders_limit_and_is_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    log = store_with_operation("Running", timeout={"seconds": 3600})
+    monkeypatch.setattr(ClusterStateMachine, "cluster_level", LARGE_DATA)
+    request = api_pb2.ReportRequest(node="n1", runs=[{"operation": "run-x", "result": {"progress_seconds": 900}}])
+    _, (mutation,) = plan_report_mutations(request, Caller(NODE, "n1"), log.machine)
+    seen = operation_of(mutation.put_status.operation, 0.0)
+    assert (seen.timeout, seen.outcome) == (4500, "")
+    assert log.apply(mutation).done
+    assert report(log)[1][0].put_status.operation.status.run.exited

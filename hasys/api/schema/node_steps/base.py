@@ -21,7 +21,9 @@ Request = ParamSpec("Request")
 Reply = TypeVar("Reply")
 
 LONGEST_TIMEOUT_SECONDS = 3600.0
-"""The longest timeout that the API allows."""
+"""The longest timeout that the API allows. For a step that runs as a process, progress begins it again."""
+PROGRESS_FILE_VARIABLE = "HASYS_PROGRESS_FILE"
+"""Names a file that such a step changes when work outside its own processes has made progress."""
 
 
 class InAgent(NamedTuple):
