@@ -187,6 +187,16 @@ async def verify(
         state = await _follow_verification(cluster, node, volume, description, on_progress)
         peer = state["peers"][0]
         if _disconnected_nodes({node: state}) or {state["disk"], peer["disk"]} != {UP_TO_DATE}:
+            if peer["behind"]:  # The next run cannot report these blocks.
+                on_progress(
+                    msg(
+                        "volume_workflow.verify_partial",
+                        "{volume}: {amount} differed so far or was written since the interruption; DRBD may resync it "
+                        "when the nodes reconnect",
+                        volume=volume.name,
+                        amount=format_size(peer["behind"] * 1024),
+                    )
+                )
             raise Refused(
                 msg(
                     "volume_workflow.verify_interrupted",
