@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from hasys.directories.protocol import intent_announcer, provisional_records, receiver_session
+from hasys.directories.protocol import intent_announcer, intent_cache, provisional_records, receiver_session
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.intent_announcer import IntentAnnouncer
@@ -130,6 +130,24 @@ def test_only_the_busy_region_is_compared_after_both_nodes_crash(write_back: boo
     assert _converges(world)
 
 
+@pytest.mark.parametrize("by_link", [False, True])
+def test_resync_finds_a_file_that_moved_after_its_provisional_record(by_link: bool) -> None:
+    world = _world(())
+    assert world.create("d", directory=True)
+    world.run(2)
+    _write(world, WARM_UP)
+    assert world.link("f", "d/g") and world.remove("f") if by_link else world.rename("f", "d/g")
+    standby = world.nodes["n2"]
+    standby.disk.write_back(standby.disk.sequence)
+    appends = standby.metadata_dir.sequence
+    assert world.write("d/g", "moved", IN_FLIGHT * EXTENT_BYTES + BLOCK_BYTES)
+    assert standby.metadata_dir.sequence == appends, "the write was not announced"
+    standby.disk.journal.clear()
+    standby.crash()
+    assert not world.compare_replicas()
+    assert _converges(world)
+
+
 def _is_logged_despite_a_lost_announcement(write_back: bool) -> bool:
     """Let n2 settle without a record, and crash n1 as soon as it has dropped n2 and performed that write."""
     world = _world(write_back=write_back)
@@ -240,6 +258,14 @@ def test_remote_replica_converges(write_back: bool, announced: list[bool]) -> No
     for seed in seed_range(3):
         sites.run_simulation(seed, write_back=write_back)
     assert any(announced)
+
+
+@both_modes
+def test_replicas_converge_if_most_ranges_are_long(write_back: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(intent_cache, "LONG_RANGE_EXTENTS", 1)
+    monkeypatch.setattr(intent_announcer, "REGION_EXTENTS", 1)
+    for seed in seed_range(2):
+        run_simulation(seed, prepare=partial(_set_mode, write_back))
 
 
 def test_receivers_of_an_earlier_release_converge(announced: list[bool], monkeypatch: pytest.MonkeyPatch) -> None:

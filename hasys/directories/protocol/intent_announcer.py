@@ -92,7 +92,9 @@ class IntentAnnouncer:
             self._log_provisional_record(key)
         if region is None or not region.is_durable:
             return False
-        exact = build_record(self._replica.objects, item.id, first, last - first + 1)
+        # Like an extent that is logged ahead, this one has the location at an earlier time of the same segment.
+        known = region.record
+        exact = IntentRecord(item.id, known.ancestors, first, last - first + 1, known.hard_linked, known.name)
         self._stream.number += 1
         number = self._stream.number
         self._send(region.record, exact)

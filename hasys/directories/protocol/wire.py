@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias, Union, get_args, get_origin, get_type_
 
 from hasys.directories.protocol import changes, messages
 from hasys.directories.protocol.changes import Written
-from hasys.directories.protocol.environment_interfaces import Buffer
+from hasys.directories.protocol.environment_interfaces import Buffer, IntentRecord
 from hasys.directories.protocol.messages import Message
 from hasys.model.errors import HasysError
 
@@ -31,6 +31,8 @@ _WRITTEN = struct.Struct(">16sqq")
 _WRITTEN_FRAME = struct.Struct(">IBQ16sqq")
 _LENGTH = struct.Struct(">I")
 _NUMBER = struct.Struct(">q")
+_RECORD_NUMBERS = struct.Struct(">qq?I")
+"""The fields of an ``IntentRecord`` from ``first_extent`` to the length of its name."""
 
 _KINDS: Final[Mapping[int, type]] = {
     1: changes.Written,
@@ -238,6 +240,8 @@ def _codec_for_type(hint: Any) -> tuple[_Encoder, _Decoder]:
         return lambda out, value: out.extend(_NUMBER.pack(value)), _FrameFieldReader.number
     if isinstance(hint, type) and issubclass(hint, IntEnum):
         return lambda out, value: out.append(value), lambda reader: _decode_enum(hint, reader.take(1)[0])
+    if hint is IntentRecord:
+        return _encode_record, _decode_record
     if is_dataclass(hint):
         return _dataclass_codec(hint)
     origin, args = get_origin(hint), get_args(hint)
@@ -256,6 +260,22 @@ def _codec_for_type(hint: Any) -> tuple[_Encoder, _Decoder]:
 def _encode_bytes(out: bytearray, value: bytes) -> None:
     out += _LENGTH.pack(len(value))
     out += value
+
+
+def _encode_record(out: bytearray, record: IntentRecord) -> None:
+    """Encode a record like :func:`_dataclass_codec`, but faster, because each scattered write waits for two."""
+    out += _LENGTH.pack(len(record.id)) + record.id + _LENGTH.pack(len(record.ancestors))
+    for ancestor in record.ancestors:
+        out += _LENGTH.pack(len(ancestor)) + ancestor
+    out += _RECORD_NUMBERS.pack(record.first_extent, record.extent_count, record.hard_linked, len(record.name))
+    out += record.name
+
+
+def _decode_record(reader: _FrameFieldReader) -> IntentRecord:
+    id = reader.bytes()
+    ancestors = tuple([reader.bytes() for _ in range(reader.read_length())])  # The end of the frame bounds this.
+    first, count, hard_linked, name_size = _RECORD_NUMBERS.unpack(reader.take(_RECORD_NUMBERS.size))
+    return IntentRecord(id, ancestors, first, count, hard_linked, reader.take(name_size))
 
 
 def _decode_text(reader: _FrameFieldReader) -> str:

@@ -26,7 +26,7 @@ from hasys.directories.protocol.messages import (
     SetChanged,
 )
 from hasys.directories.protocol.storage_interfaces import DigestDepth, ObjectState
-from hasys.directories.protocol.wire import LARGEST, FrameDecoder, Malformed, pack
+from hasys.directories.protocol.wire import LARGEST, FrameDecoder, Malformed, _dataclass_codec, pack
 from hasys.model.in_sync_set import CopySet
 
 ID = bytes(range(16))
@@ -63,6 +63,15 @@ def test_messages_round_trip_however_the_stream_is_split() -> None:
         decoder = FrameDecoder()
         decoded = [item for offset in range(0, len(data), size) for item in decoder.feed(data[offset : offset + size])]
         assert decoded == list(enumerate(MESSAGES))
+
+
+@pytest.mark.parametrize("record", [IntentRecord(ID), IntentRecord(ID, (ROOT, ID), 3, 1 << 61, True, b"\xff name")])
+def test_records_have_the_encoding_that_their_fields_imply(record: IntentRecord) -> None:
+    encode, _ = _dataclass_codec(IntentRecord)
+    encode(expected := bytearray(b"\0\0\0\1"), record)
+    frame = _encode(IntentRecords((record,)))
+    assert frame[13:] == expected
+    assert list(FrameDecoder().feed(frame)) == [(0, IntentRecords((record,)))]
 
 
 def test_file_data_is_not_copied() -> None:
