@@ -1,6 +1,6 @@
 """One FALLOCATE request on the primary. A large range is changed in steps, between which other requests run.
 
-The file system reads its allocation bitmaps, which cannot be prefetched. Steps are permitted because fallocate(2) is
+The file system's search for free space cannot be prefetched. Steps are permitted because fallocate(2) is
 not atomic. Each one is an ordinary change, so the receivers work in steps too. The kernel locks the file meanwhile.
 """
 
@@ -23,7 +23,7 @@ from hasys.directories.protocol.storage_interfaces import TouchedRange
 MIN_STEP_BYTES, MAX_STEP_BYTES = 256 << 20, 16 << 30
 FAST_STEP_SECONDS = 0.01
 """A faster step doubles the size of the next one, and a slower step halves it."""
-_PUNCH_HOLE = 2
+_KEEP_SIZE, _PUNCH_HOLE, _ZERO_RANGE = 1, 2, 16
 
 
 class Allocation:
@@ -52,9 +52,15 @@ class Allocation:
             (TouchedRange(context.tree.get_or_assign_id(node), offset, length),),
             partial(self._apply, offset, length),
             node,
-            (offset, length),
+            (offset, self._erased_bytes(offset, end)),
             self._prefetch_next_step if end < self._end else None,
         )
+
+    def _erased_bytes(self, offset: int, end: int) -> int:
+        """Return how much existing data a step may erase. If the step fails, all of that is sent to the replicas."""
+        if not self._mode & ~_KEEP_SIZE:
+            return 0
+        return max(0, min(end, self._context.tree.stat(self._node).st_size) - offset)
 
     def _is_last_step(self) -> bool:
         remaining: int = self._end - self._offset
@@ -64,6 +70,8 @@ class Allocation:
         stat, space = os.fstat(fd), os.fstatvfs(fd)
         if self._mode & _PUNCH_HOLE:
             return bool(self._offset >= stat.st_size)
+        if self._mode & _ZERO_RANGE:
+            remaining = self._end - max(self._offset, stat.st_size)
         # Some file systems refuse a range that cannot fit, whereas steps would fill the disk first.
         return remaining > space.f_bavail * space.f_frsize
 
@@ -72,7 +80,8 @@ class Allocation:
         id, fd = tree.get_or_assign_id(self._node), tree.open(self._node)
         self._context.disk.record_write(self._node)  # A call that fails may have changed a part of the range.
         fs_syscalls.allocate(fd, self._mode, offset, length)
-        if time.monotonic() - started < FAST_STEP_SECONDS:
+        # Zeroing fails on a full disk, so its steps stay small enough to be sent as data.
+        if time.monotonic() - started < FAST_STEP_SECONDS and not self._mode & _ZERO_RANGE:
             self._step_bytes = min(self._step_bytes * 2, MAX_STEP_BYTES)
         else:
             self._step_bytes = max(self._step_bytes // 2, MIN_STEP_BYTES)
