@@ -10,7 +10,7 @@ import os
 import time
 from functools import partial
 
-from hasys.directories.fs import prefetch
+from hasys.directories.fs import freed_ranges, prefetch
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.setid_bits import clear_setid_bits
 from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
@@ -24,6 +24,11 @@ MIN_STEP_BYTES, MAX_STEP_BYTES = 256 << 20, 16 << 30
 FAST_STEP_SECONDS = 0.01
 """A faster step doubles the size of the next one, and a slower step halves it."""
 _KEEP_SIZE, _PUNCH_HOLE, _ZERO_RANGE = 1, 2, 16
+
+
+def preparation(mode: int, offset: int, length: int) -> prefetch.Read:
+    """Return what a thread can do ahead of one step."""
+    return partial(freed_ranges.prepare if mode & _PUNCH_HOLE else prefetch.read_extents, offset, length)
 
 
 class Allocation:
@@ -91,7 +96,7 @@ class Allocation:
         return (Allocated(id, self._mode, offset, length, stat.st_mtime_ns), *mode_changes), b""
 
     def _prefetch_next_step(self) -> None:
-        read = partial(prefetch.read_extents, self._offset, self._step_bytes)
+        read = preparation(self._mode, self._offset, min(self._step_bytes, self._end - self._offset))
         prefetch.prefetch(self._readers, self._node, read, self._continue)
 
     def _continue(self, _has_read_disk: bool) -> None:

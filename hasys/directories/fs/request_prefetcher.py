@@ -11,8 +11,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from hasys.directories.fs import deleted_files, prefetch
-from hasys.directories.fs.allocation import MIN_STEP_BYTES
+from hasys.directories.fs import allocation, deleted_files, freed_ranges, prefetch
 from hasys.directories.fs.hard_link_search import HardLinkSearch
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, Node
@@ -180,11 +179,11 @@ def _data_read(operation: int, node: Node, body: memoryview) -> prefetch.Read | 
             if valid & protocol.SetattrFlag.SIZE and (
                 node.file is None or os.fstat(node.file).st_size - size >= LARGE_RANGE_BYTES
             ):
-                return partial(prefetch.read_extents, size, 1 << 63)
+                return partial(freed_ranges.prepare, size, 1 << 63)
         case Op.FALLOCATE:
-            _, offset, length, _, _ = protocol.FALLOCATE_IN.unpack_from(body)
+            _, offset, length, mode, _ = protocol.FALLOCATE_IN.unpack_from(body)
             if length >= LARGE_RANGE_BYTES:
-                return partial(prefetch.read_extents, offset, min(length, MIN_STEP_BYTES))
+                return allocation.preparation(mode, offset, min(length, allocation.MIN_STEP_BYTES))
         case Op.LSEEK:
             return partial(_seek, *protocol.LSEEK_IN.unpack_from(body)[1:3])
     return None

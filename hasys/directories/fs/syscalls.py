@@ -11,18 +11,22 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from struct import Struct
 
 from hasys.linux.procfs import mount_id
 from hasys.model.coded_messages import msg
 
-_OPENAT2 = 437
-"""The system call number, which is the same on every architecture."""
+_OPENAT2, _CACHESTAT = 437, 451
+"""The system call numbers, which are the same on every architecture."""
 _RESOLVE_FLAGS = 0x01 | 0x02 | 0x04 | 0x08
 """RESOLVE_NO_XDEV, RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS and RESOLVE_BENEATH."""
 _RESOLVE_CACHED = 0x20
 _FIEMAP, _FIEMAP_HEADER = 0xC020660B, Struct("=QQIIII")
 """``FS_IOC_FIEMAP`` and ``struct fiemap``: start, length, flags, extents found, room for extents, padding."""
+_FIEMAP_EXTENT = Struct("=QQQ16xI12x")
+"""``struct fiemap_extent``: offset in the file, offset on the disk, length, flags."""
+_EXTENT_UNKNOWN, _EXTENTS_PER_CALL = 0x2, 1024
 _GETDENTS64 = {"x86_64": 217, "ppc64le": 202, "s390x": 220}.get(platform.machine(), 61)
 """The system call number, for glibc before 2.30. ARM64 and all later architectures use 61."""
 NOREPLACE, EXCHANGE = 1, 2
@@ -65,10 +69,14 @@ class _Timespec(ctypes.Structure):
 _openat2 = _libc["syscall"]
 _openat2.argtypes = (_long, _long, _bytes, ctypes.POINTER(_OpenHow), _long)
 _openat2.restype = _long
+_cachestat = _libc["syscall"]
+_cachestat.argtypes = (_long, _long, ctypes.c_void_p, ctypes.c_void_p, _long)
 _renameat2 = _libc["renameat2"]
 _renameat2.argtypes = (_int, _bytes, _int, _bytes, ctypes.c_uint)
 _fallocate = _libc["fallocate64"]
 _fallocate.argtypes = (_int, _int, _offset, _offset)
+_ioctl = _libc["ioctl"]
+_ioctl.argtypes = (_int, ctypes.c_ulong, ctypes.c_void_p)
 _syncfs = _libc["syncfs"]
 _syncfs.argtypes = (_int,)
 _utimensat = _libc["utimensat"]
@@ -151,6 +159,30 @@ def count_extents(fd: int, offset: int, length: int) -> int:
     """Return the number of extents in a range of a file."""
     header = fcntl.ioctl(fd, _FIEMAP, _FIEMAP_HEADER.pack(offset, length, 0, 0, 0, 0))
     return int(_FIEMAP_HEADER.unpack(header)[3])
+
+
+def disk_ranges(fd: int, offset: int, length: int) -> Iterator[tuple[int, int]]:
+    """Yield the offset on the disk and the length of each extent in a range of a file that has blocks."""
+    end, found = offset + length, _EXTENTS_PER_CALL
+    buffer = bytearray(_FIEMAP_HEADER.size + _EXTENTS_PER_CALL * _FIEMAP_EXTENT.size)
+    while found == _EXTENTS_PER_CALL and offset < end:
+        _FIEMAP_HEADER.pack_into(buffer, 0, offset, end - offset, 0, 0, _EXTENTS_PER_CALL, 0)
+        # fcntl.ioctl may keep the GIL while it fills a large buffer.
+        if _ioctl(fd, _FIEMAP, (ctypes.c_char * len(buffer)).from_buffer(buffer)) < 0:
+            raise _oserror_from_errno()
+        found = _FIEMAP_HEADER.unpack_from(buffer)[3]
+        for start, position, size, flags in islice(_FIEMAP_EXTENT.iter_unpack(buffer[_FIEMAP_HEADER.size :]), found):
+            offset = start + size
+            if not flags & _EXTENT_UNKNOWN:
+                yield position, size
+
+
+def count_dirty_pages(fd: int, offset: int, length: int) -> int:
+    """Return the number of dirty pages in a range of a file. Raises ``OSError`` before Linux 6.5."""
+    counts = (ctypes.c_uint64 * 5)()  # cached, dirty, under writeback, evicted, recently evicted
+    if _cachestat(_CACHESTAT, fd, (ctypes.c_uint64 * 2)(offset, length), counts, 0) < 0:
+        raise _oserror_from_errno()
+    return int(counts[1])
 
 
 def write_all(fd: int, data: bytes | memoryview, offset: int) -> None:

@@ -1,4 +1,4 @@
-"""Read the inode tables of ext4 from its block device. See Documentation/filesystems/ext4 in the source of Linux.
+"""Read the inode tables and bitmaps of ext4 from its block device. See Documentation/filesystems/ext4 in Linux.
 
 The reads go through the cache in which ext4 changes its inodes, so they also see changes that are not written yet.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from struct import unpack_from
 
@@ -40,6 +40,8 @@ class Ext4Tables:
         if magic != _EXT4_MAGIC or features & ~_KNOWN_INCOMPATIBLE_FEATURES or self._inode_bytes < 128:
             raise UnusableTablesError
         self._block_bytes = 1024 << block_shift
+        self._first_group_offset = first_block * self._block_bytes
+        self._group_bytes = unpack_from("<I", superblock, 0x20)[0] * self._block_bytes
         self._descriptor_bytes = descriptor_bytes if features & _64BIT else 32
         size = inodes // self._group_inodes * self._descriptor_bytes
         is_scattered = features & _META_BG and size > max(1, first_meta_group) * self._block_bytes
@@ -54,6 +56,23 @@ class Ext4Tables:
             bitmap, table, free, bitmap_high, table_high, free_high = unpack_from("<4xII2xH20xII2xH", descriptor)
             if (free | free_high << 16) != self._group_inodes:
                 yield partial(self._read_group, group, bitmap | bitmap_high << 32, table | table_high << 32)
+
+    def load_block_bitmaps(self, ranges: Iterable[tuple[int, int]]) -> None:
+        """Bring the bitmaps that describe these offsets and lengths on the device into the cache, in parallel."""
+        groups: set[int] = set()
+        for offset, length in ranges:
+            start = offset - self._first_group_offset
+            groups.update(range(start // self._group_bytes, (start + length - 1) // self._group_bytes + 1))
+        offsets = sorted(map(self._block_bitmap_offset, groups))
+        for offset in offsets:
+            os.posix_fadvise(self._disk, offset, self._block_bytes, os.POSIX_FADV_WILLNEED)
+        for offset in offsets:
+            self._read(offset, 1)
+
+    def _block_bitmap_offset(self, group: int) -> int:
+        offset = group * self._descriptor_bytes
+        low, high = unpack_from("<I28xI", self._descriptors[offset : offset + self._descriptor_bytes].ljust(64, b"\0"))
+        return int((low | high << 32) * self._block_bytes)
 
     def _read_group(self, group: int, bitmap_block: int, table_block: int, wanted: FileFilter) -> Selection:
         bitmap = self._read(bitmap_block * self._block_bytes, self._group_inodes // 8)

@@ -6,11 +6,9 @@ import os
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
-from stat import S_ISBLK
 
 from hasys.directories import native
-from hasys.directories.fuse.mount import mount_table
-from hasys.directories.storage.inode_tables import xfs
+from hasys.directories.storage.inode_tables import block_device, xfs
 from hasys.directories.storage.inode_tables.ext4 import Ext4Tables
 from hasys.directories.storage.inode_tables.parts import Part, UnusableTablesError
 from hasys.directories.storage.inode_tables.xfs_device import XfsDevice
@@ -20,7 +18,7 @@ from hasys.model.mount_table import Mount
 
 MAX_FOUND = 200_000
 """The search is abandoned when it has found more inodes than this, which bounds its memory."""
-_READ_ERRORS = (OSError, ValueError, LookupError, ArithmeticError, struct.error)
+READ_ERRORS = (OSError, ValueError, LookupError, ArithmeticError, struct.error)
 """An unexpected format must lead to a slower method, and never keep the replica from starting."""
 
 
@@ -46,7 +44,7 @@ def find_inodes(
     try:
         with ExitStack() as opened:
             run_tasks(_open_tables(directory, own.st_dev, opened), read)
-    except _READ_ERRORS:
+    except READ_ERRORS:
         return None
     if found.get(own.st_ino) != own.st_ctime_ns:
         return None
@@ -54,26 +52,19 @@ def find_inodes(
 
 
 def _open_tables(directory: int, device: int, opened: ExitStack) -> Iterator[Part]:
-    number = f"{os.major(device)}:{os.minor(device)}"
-    mount = next((mount for mount in mount_table() if mount.device == number), None)
+    mount = block_device.find_mount(device)
     if mount is None or mount.type not in ("ext4", "xfs") or native.DISABLED_REASON:
         raise UnusableTablesError
     if mount.type == "ext4":
         return Ext4Tables(_open_device(mount, device, 0, opened)).parts()
-    with suppress(*_READ_ERRORS):
+    with suppress(*READ_ERRORS):
         disk = XfsDevice(_open_device(mount, device, os.O_DIRECT, opened))
         return xfs.device_parts(directory, disk, disk.find_unwritten_inodes(directory))
     return xfs.bulkstat_parts(directory)
 
 
 def _open_device(mount: Mount, device: int, flags: int, opened: ExitStack) -> int:
-    """Open the block device of a mount for reading. Raises ``OSError``."""
-    # With lazytime, new times stay in memory.
-    for path in () if "lazytime" in mount.options else (mount.source, f"/dev/block/{mount.device}"):
-        with suppress(OSError):
-            status = os.stat(path)
-            if S_ISBLK(status.st_mode) and status.st_rdev == device:
-                disk = os.open(path, os.O_RDONLY | os.O_CLOEXEC | flags)
-                opened.callback(os.close, disk)
-                return disk
-    raise UnusableTablesError
+    """Open the block device of a mount, if it has the current times. Raises ``OSError``."""
+    if "lazytime" in mount.options:  # New times stay in memory.
+        raise UnusableTablesError
+    return block_device.open_device(mount, device, flags, opened)
