@@ -219,7 +219,7 @@ class SystemdService(Service):
 
     async def _run_start_job(self, status: UnitStatus, triggers: Sequence[str]) -> tuple[int, str]:
         """Start the unit or join its start, and return the exit status and the error of ``systemctl``."""
-        async with self._job_deadline("TimeoutStartSec", self._start_timeout, status) as deadline:
+        async with self._job_deadline(self._start_timeout, status) as deadline:
             with deadline.scope():
                 code, output = await self._systemctl.call("start", "--", *triggers, self._unit, timeout=math.inf)
                 if not code and job_progress.find_database(status) == "postgresql":
@@ -229,9 +229,7 @@ class SystemdService(Service):
         await self.stop_gracefully()  # The next start would join this job and might wait forever.
         return 1, msg("systemd_unit.start_timeout", "did not start within {seconds:g} s", seconds=deadline.timeout)
 
-    def _job_deadline(self, name: str, timeout: float, status: UnitStatus) -> job_progress.JobDeadline:
-        if name not in dict(self._timeouts):
-            timeout = job_progress.default_timeout(status, name, timeout)
+    def _job_deadline(self, timeout: float, status: UnitStatus) -> job_progress.JobDeadline:
         return job_progress.JobDeadline(
             timeout, status, self.paths.cgroup, self._query_unit, self.on_progress, self.on_overrun
         )
@@ -458,7 +456,7 @@ class SystemdService(Service):
         return status, any(node.has_job and node["ActiveState"] in ("active", "deactivating") for node in nodes)
 
     async def _run_stop_job(self, status: UnitStatus, is_node_stopping: bool) -> str:
-        async with self._job_deadline("TimeoutStopSec", self._stop_timeout, status) as deadline:
+        async with self._job_deadline(self._stop_timeout, status) as deadline:
             with deadline.scope():
                 stop_args: tuple[str, ...] = ("stop", "--")
                 if is_node_stopping:

@@ -44,12 +44,6 @@ def timeout_for_systemd(status: UnitStatus, seconds: float) -> float:
     return (seconds if find_database(status) in ("", "mariadb") else BACKSTOP_SECONDS) + TIMEOUT_MARGIN_SECONDS
 
 
-def default_timeout(status: UnitStatus, name: str, seconds: float) -> float:
-    """Return the timeout for a manifest without one. An extension shows only after the unit's own timeout ``name``."""
-    can_extend = _can_notify(status) and find_database(status) in ("", "mariadb")
-    return max(seconds, status.get_seconds(name.replace("Sec", "USec"))) if can_extend else seconds
-
-
 def _can_notify(status: UnitStatus) -> bool:
     return status["NotifyAccess"] not in ("", "none")
 
@@ -87,6 +81,8 @@ class JobDeadline(Deadline):
         may_serve = not status["Id"].startswith("postgresql@")
         self._disk = DiskProbe(cgroup, unless_serving=may_serve) if find_database(status) else None
         self._can_notify = _can_notify(status)
+        self._other_disk = None if self._disk else DiskProbe(cgroup, unless_serving=True)
+        self._has_longer_timer, self._status_text = False, status["StatusText"]
         self._phase, self._phase_since = ("", ""), 0.0
         self._earliest = self.time
         """The deadline without the time that systemd has granted."""
@@ -103,9 +99,17 @@ class JobDeadline(Deadline):
                 elif not progress and self._awaits_stop_timer(status):
                     # The group's limit may end before an extension can show. This deadline itself must not move.
                     self._on_progress(msg("systemd_unit.awaiting_stop", "waiting for the service to stop"))
+                elif not progress and self._has_longer_timer:
+                    progress = await self._find_activity(status)
                 if progress and status["StatusText"]:
                     return join_texts(": ", (progress, program_output(status["StatusText"][:_MAX_STATUS_LENGTH])))
         return progress
+
+    async def _find_activity(self, status: UnitStatus) -> str:
+        """Describe any sign of life while the unit's own timer hides extensions. That timer ends a false one."""
+        previous, self._status_text = self._status_text, status["StatusText"]
+        work = await self._other_disk() if self._other_disk else ""
+        return work or (status["ActiveState"] if self._status_text != previous else "")
 
     def _awaits_stop_timer(self, status: UnitStatus) -> bool:
         """Return whether systemd's timer has yet to tell a long stop from a hung one."""
@@ -113,7 +117,7 @@ class JobDeadline(Deadline):
 
     def _follow_timer(self, status: UnitStatus) -> bool:
         """Keep the deadline behind systemd's timer, and return whether the service has extended that timer."""
-        now = anyio.current_time()
+        now, self._has_longer_timer = anyio.current_time(), False
         if status["ActiveState"] not in TRANSITION_STATES:  # The job waits for another unit.
             return False
         if status["Result"] == "timeout":
@@ -127,4 +131,6 @@ class JobDeadline(Deadline):
         if limit <= self.timeout + TIMEOUT_MARGIN_SECONDS + TIMER_SLACK_SECONDS:
             self.has_yielded = True
             self.move_to(max(self.time, max(expiry, now) + self.interval + QUERY_TIMEOUT_SECONDS))
+        else:
+            self._has_longer_timer = limit < BACKSTOP_SECONDS
         return now > expiry

@@ -15,6 +15,7 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.deadline import DiskProbe
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
@@ -576,9 +577,7 @@ async def test_stopped_target_does_not_excuse_a_crash(tmp_path: Path, result: st
     [
         pytest.param("main", "1min 35s", 5000, 5000, id="extended"),
         pytest.param("main", "1min 35s", 95, 95, id="not extended"),
-        pytest.param("main", "15min", 5000, 5000, id="long timer extended"),
-        pytest.param("main", "15min", 900, 900, id="long timer not extended"),
-        pytest.param("none", "15min", 900, 90, id="long timer without notifications"),
+        pytest.param("main", "15min", 900, 90, id="hung before a long timer"),
         pytest.param("main", "infinity", 5000, 90, id="no timer"),
         pytest.param("none", "1min 35s", 95, 90, id="cannot notify"),
     ],
@@ -621,3 +620,25 @@ async def test_leader_waits_until_a_stop_can_show_its_extension(
             assert (harness.driver.condition.progress > before) == holds_leader
         harness.systemd.properties["Result"] = "timeout"
     assert anyio.current_time() - began == pytest.approx(90, abs=3), "a hung unit gains no time"
+
+
+@pytest.mark.parametrize("sign", ["disk", "text"])
+@pytest.mark.parametrize("limit", ["5min", "infinity"])
+async def test_busy_unit_reaches_its_own_timeout_and_can_then_extend_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sign: str, limit: str
+) -> None:
+    def prepare(systemd: FakeSystemd) -> None:
+        systemd.hanging_starts = 1
+        systemd.properties.update(NotifyAccess="main", TimeoutStartUSec=limit)
+
+    async def probe(_: DiskProbe) -> str:
+        return "working" if sign == "disk" else ""
+
+    monkeypatch.setattr(DiskProbe, "__call__", probe)
+    async with running(tmp_path, prepare) as harness:
+        for minute in range(5):
+            harness.systemd.properties["StatusText"] = str(minute) if sign == "text" else ""
+            await anyio.sleep(60)
+        sign = ""
+        await anyio.sleep(300)
+        assert harness.starts == (2 if limit == "infinity" else 1)
