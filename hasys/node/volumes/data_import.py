@@ -88,7 +88,7 @@ def mounted(plan: VolumePlan) -> Iterator[Path]:
         )
     volumes_host.run("drbdadm", "primary", plan.name)
     mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
-    volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point, timeout=UNTIL_STALLED)
+    volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point)
     try:
         yield Path(mount_point)
     finally:
