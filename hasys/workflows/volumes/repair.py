@@ -21,7 +21,8 @@ from hasys.workflows.volumes.lookup import VolumeInfo, query_states
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-VERIFY_REPORT_SECONDS = 60.0
+FIRST_REPORT_SECONDS, REPORT_SECONDS = 60.0, 600.0
+"""Each report of a verification is an operation, and frequent ones would crowd the history."""
 
 
 async def connect(
@@ -249,11 +250,12 @@ async def _follow_verification(
     """Run one long step, and report the progress meanwhile. Short steps could miss an interruption between them."""
 
     async def report() -> None:
+        await asyncio.sleep(FIRST_REPORT_SECONDS)
         while True:
-            await asyncio.sleep(VERIFY_REPORT_SECONDS)
             with suppress(HasysError):  # The long step reports the errors that matter.
                 state = await call_step(cluster, node, volume_steps.state(*volume.drbd), description)
                 _report_time_left(volume, state, on_progress)
+            await asyncio.sleep(REPORT_SECONDS)
 
     task = asyncio.create_task(report())
     try:

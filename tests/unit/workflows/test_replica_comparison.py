@@ -60,16 +60,16 @@ async def test_interrupted_or_stalled_volume_comparison_does_not_report_identica
         await repair.verify(AsyncMock(), Mock(nodes=["n1"], drbd=("r0", "/dev/drbd0")), repair=False)
 
 
-def test_volume_comparison_shows_its_remaining_time_every_minute(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_volume_comparison_shows_its_remaining_time_during_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
     async def call_step(_cluster: object, _node: str, call: Any, _reason: str) -> dict[str, Any]:
         if call.step is volume_steps.state:
-            return {"peers": [{"left": 150 - virtual_time.now()}]}
-        await asyncio.sleep(150)
+            return {"peers": [{"left": 690 - virtual_time.now()}]}
+        await asyncio.sleep(690)
         return _volume_state("Connected")
 
     monkeypatch.setattr(repair, "query_states", AsyncMock(return_value={"n1": _volume_state("Connected")}))
     monkeypatch.setattr(repair, "call_step", call_step)
     volume, lines = Mock(nodes=["n1"], drbd=("r0", "/dev/drbd0")), list[str]()
     virtual_time.run(repair.verify(AsyncMock(), volume, lines.append, repair=False))
-    for line, left in zip(lines[:-1], ("1m30s", "30s"), strict=True):
+    for line, left in zip(lines[:-1], ("10m30s", "30s"), strict=True):
         assert has_message(line, "volume_workflow.verify_progress", time=left)
