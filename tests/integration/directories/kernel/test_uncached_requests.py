@@ -11,14 +11,27 @@ import pytest
 
 from hasys.directories.fs.allocation import MIN_STEP_BYTES
 from hasys.directories.fs.syscalls import allocate
-from tests.support.directories.environment import NEVER_DROPPED, create_environment, wait_until
-from tests.support.directories.slow_disk import slow_primary
+from tests.support.directories.environment import NEVER_DROPPED, TIMEOUT_SECONDS, create_environment, wait_until
+from tests.support.directories.slow_disk import SlowPrimary, slow_primary
+from tests.support.directories.worker_overrides import override_prefix
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+
+_WITHOUT_TIMERS = override_prefix(
+    {
+        "fs.request_prefetcher.MAX_PREFETCH_SECONDS": "3600.0",
+        "protocol.checkpoints.CheckpointManager.start_next_interval_if_due": "lambda *_: False",
+    }
+)
+"""An overdue request blocks the event loop on purpose. A checkpoint reads the disk, and keeps blocks in the cache."""
 
 
 def _bytes_read(task: str) -> int:
     return int(Path(f"/proc/{task}/io").read_text().partition("read_bytes:")[2].split()[0])
+
+
+def _pending_reads(rig: SlowPrimary) -> int:
+    return int(Path("/sys/block", Path(rig.disk.device).name, "inflight").read_text().split()[0])
 
 
 @pytest.mark.parametrize(("fastpath", "write_back"), [("on", ()), ("off", ("data",))])
@@ -28,7 +41,7 @@ def test_only_threads_read_the_disk(
     monkeypatch.setenv("HASYS_FASTPATH", fastpath)
     with slow_primary(tmp_path, write_back=write_back) as rig:
         node = rig.env.nodes[0]
-        root = node.path
+        root, node.command_prefix = node.path, _WITHOUT_TIMERS
         for name in "abcdef":
             (root / name).mkdir()
             (root / name / "file").write_bytes(b"x" * 100)
@@ -62,12 +75,12 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
     monkeypatch.setenv("HASYS_FASTPATH", fastpath)
     with slow_primary(tmp_path) as rig, ThreadPoolExecutor() as clients:
         node = rig.env.nodes[0]
+        node.command_prefix = _WITHOUT_TIMERS
         (node.path / "deep").mkdir()
         (node.path / "link").touch()
         os.link(node.path / "link", node.path / "deep/other")
         rig.env.start()
         rig.env.wait_in_sync(*rig.env.nodes)
-        in_flight = Path("/sys/block", Path(rig.disk.device).name, "inflight")
         with (node.path / "pages").open("wb", buffering=0) as pages, (node.path / "link").open("rb") as linked:
             pages.write(b"x" * 8192)
             (node.path / "link").unlink()
@@ -78,11 +91,12 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
             for request in requests:
                 rig.drop_pages()
                 rig.empty_caches()
+                wait_until(lambda: not _pending_reads(rig), "no earlier read can be mistaken for that of the request")
                 rig.disk.set_speed(latency=1000)
                 try:
                     waiting = clients.submit(request)
-                    wait_until(lambda: int(in_flight.read_text().split()[0]) > 0, "the disk is read")
-                    wait_until(clients.submit(os.statvfs, node.path).done, "the worker answers")
+                    wait_until(lambda: _pending_reads(rig) > 0, "the disk is read")
+                    assert clients.submit(os.statvfs, node.path).result(TIMEOUT_SECONDS).f_blocks
                     assert not waiting.done()
                 finally:
                     rig.disk.set_speed()
