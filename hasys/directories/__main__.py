@@ -23,6 +23,8 @@ EXIT_ALREADY_RUNNING = 3
 
 _SWITCH_INTERVAL_SECONDS = 0.0005
 """How long a busy thread may hold the GIL. It is short because applications wait for the event loop."""
+_DESCRIPTOR_TABLE_SIZE = 16384
+"""The table gets this size at the start. Once there are threads, each doubling blocks them for an RCU grace period."""
 
 
 def main() -> int:
@@ -44,6 +46,7 @@ def main() -> int:
     sys.setswitchinterval(_SWITCH_INTERVAL_SECONDS)
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    os.close(fcntl.fcntl(lock, fcntl.F_DUPFD_CLOEXEC, min(_DESCRIPTOR_TABLE_SIZE, hard_limit) - 1))
     return Worker(args.run_dir, args.group).run()
 
 
