@@ -16,6 +16,7 @@ from functools import partial
 from itertools import islice
 from typing import TypeAlias
 
+from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import Node
 from hasys.directories.fuse.thread_pool import Threads
@@ -24,6 +25,7 @@ Read: TypeAlias = Callable[[int], object]
 """Reads something of an object, given a descriptor that may have been opened with ``O_PATH``."""
 _PAGE_BYTES = resource.getpagesize()
 _RWF_NOWAIT = 8
+_is_path_cached = fs_syscalls.is_path_cached if native.DISABLED_REASON else native.extension.is_path_cached
 
 
 def prefetch(threads: Threads, node: Node, read: Read, on_done: Callable[[bool], None]) -> None:
@@ -35,6 +37,18 @@ def prefetch(threads: Threads, node: Node, read: Read, on_done: Callable[[bool],
         threads.run_in_thread(lambda: False, on_done)  # The caller does not expect on_done before this returns.
     else:
         threads.run_in_thread(partial(_open_and_read, fd, names, read), on_done)
+
+
+def prefetch_natively(
+    readers: native.extension.MetadataReaders, node: Node, read: Read, on_done: Callable[[bool], None]
+) -> bool:
+    """Do the work of :func:`prefetch` without a Python thread. Return False if that is not possible for this read."""
+    start, names = _route(node)
+    if not isinstance(read, partial):
+        return read is read_xattrs and readers.read_xattrs(start, b"/".join(names), on_done)
+    if read.func is read_entry:
+        return readers.read_entry(start, b"/".join((*names, *read.args)), on_done)
+    return read.func is read_listing and readers.read_listing(start, b"/".join(names), on_done, *read.args)
 
 
 def _route(node: Node) -> tuple[int, list[bytes]]:
@@ -71,7 +85,7 @@ def blocks_read() -> int:
 def is_cached(node: Node, *names: bytes) -> bool:
     """Return whether the kernel is known to have cached an object, or the result of looking up ``names`` below it."""
     start, route = _route(node)
-    return not (route or names) or fs_syscalls.is_path_cached(start, b"/".join((*route, *names)))
+    return not (route or names) or _is_path_cached(start, b"/".join((*route, *names)))
 
 
 def partial_pages(offset: int, size: int) -> list[int]:
@@ -105,8 +119,11 @@ def read_entry(name: bytes, directory: int) -> None:
 
 
 def read_listing(position: int, size: int, inodes: int, directory: int) -> None:
-    """Read ``size`` bytes of entries from ``position`` on, and the first ``inodes`` inodes."""
-    fd = os.open(b".", os.O_RDONLY | os.O_DIRECTORY | os.O_NOATIME, dir_fd=directory)
+    """Read ``size`` bytes of entries from ``position`` on, and the first ``inodes`` inodes.
+
+    This updates the access time. Otherwise the request would, and the event loop could wait for the inode table.
+    """
+    fd = os.open(b".", os.O_RDONLY | os.O_DIRECTORY, dir_fd=directory)
     try:
         entries = fs_syscalls.read_directory(fd, position, size)
         for _, _, _, name in sorted(islice(entries, inodes)):  # Neighboring inodes share a block.

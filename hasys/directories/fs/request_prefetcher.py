@@ -102,7 +102,9 @@ class RequestPrefetcher:
             resume = self._continuation(request)
             self._deadlines[resume] = time.monotonic() + MAX_PREFETCH_SECONDS
             self._start_timer()
-            prefetch.prefetch(self._loop.readers, node, read, partial(self._on_prefetched, operation, client, resume))
+            readers, on_done = self._loop.metadata_readers, partial(self._on_prefetched, operation, client, resume)
+            if readers is None or not prefetch.prefetch_natively(readers, node, read, on_done):
+                prefetch.prefetch(self._loop.readers, node, read, on_done)
         else:
             self._record(operation, client, False)
             return False

@@ -40,6 +40,11 @@ class EventLoop:
         self._pool = ThreadPool(max_threads, self.call_soon)
         self.readers = ThreadPool(max_threads, self.call_soon)
         """The threads for reads. They are separate, so that the write-intent log never waits behind many readers."""
+        self.metadata_readers: native.extension.MetadataReaders | None = None
+        if not native.DISABLED_REASON:
+            with suppress(OSError):
+                self.metadata_readers = native.extension.MetadataReaders()
+                self.watch(self.metadata_readers.fd, self.metadata_readers.ready, READABLE | select.EPOLLET)
         self.syncs: AsyncFsync | None = None
         with suppress(OSError):
             syncs = self.syncs = AsyncFsync() if native.DISABLED_REASON else native.extension.Syncs()
@@ -126,6 +131,8 @@ class EventLoop:
         """Release the resources of a stopped loop. This waits for the jobs that are still running in threads."""
         self._pool.close()
         self.readers.close()
+        if self.metadata_readers is not None:
+            self.metadata_readers.close()
         if self.syncs is not None:
             self.syncs.close()
         self._epoll.close()

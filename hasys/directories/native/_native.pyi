@@ -71,6 +71,26 @@ class Syncs(AsyncFsync):
     def count_failures(self) -> int:
         """Wait for the fsyncs that are running, and return how many have ever failed. Any thread may call this."""
 
+class MetadataReaders:
+    """Threads for the frequent reads of :mod:`hasys.directories.fs.prefetch`. Raises ``OSError`` before Linux 5.6.
+
+    Each read takes a descriptor, which the caller may close at once, and a path below it, which may be empty. It
+    returns False if it could not be started. Otherwise, :meth:`ready` tells ``on_done`` whether a disk was read.
+    """
+
+    @property
+    def fd(self) -> int: ...
+    def read_entry(self, start: int, path: bytes, on_done: Callable[[bool], None], /) -> bool: ...
+    def read_xattrs(self, start: int, path: bytes, on_done: Callable[[bool], None], /) -> bool: ...
+    def read_listing(
+        self, start: int, path: bytes, on_done: Callable[[bool], None], position: int, size: int, inodes: int, /
+    ) -> bool: ...
+    def ready(self, events: int, /) -> None: ...
+    def close(self) -> None: ...
+
+def is_path_cached(directory: int, path: bytes, /) -> bool:
+    """Return the result of :func:`hasys.directories.fs.syscalls.is_path_cached`."""
+
 def handle_events(
     loop: EventLoop,
     epoll_fd: int,

@@ -2,6 +2,7 @@
 
 #include "change_scan.h"
 #include "fastpath.h"
+#include "metadata_readers.h"
 
 #include <errno.h>
 #include <unistd.h>
@@ -70,6 +71,7 @@ size_t pwrite_all(int fd, const char *data, size_t size, off_t offset)
 static PyMethodDef functions[] = {
     {"entries", scan_entries, METH_VARARGS, "See Bulk.entries."},
     {"fingerprints", fingerprint_entries, METH_VARARGS, "See ObjectStore.fingerprint_entries."},
+    {"is_path_cached", is_path_cached, METH_VARARGS, "See syscalls.is_path_cached."},
     {"load_entries", load_entries, METH_VARARGS, "See background_reads.read_entries."},
     {"handle_events", handle_events, METH_VARARGS, "Repeat EventLoop._handle_events until the loop has other work."},
     {"select_inodes", select_inodes, METH_VARARGS, "Select the inodes of a table by their ctimes."},
@@ -97,6 +99,7 @@ PyMODINIT_FUNC PyInit__native(void)
     pipe_type = add_type(module, "Pipe", &pipe_spec);
     reply_type = add_type(module, "Answer", &reply_spec);
     if (pipe_type == NULL || reply_type == NULL || add_type(module, "Requests", &requests_spec) == NULL
+        || add_type(module, "MetadataReaders", &metadata_readers_spec) == NULL
         || add_type(module, "Syncs", &syncs_spec) == NULL) {
         Py_DECREF(module);
         return NULL;

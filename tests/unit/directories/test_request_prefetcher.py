@@ -20,6 +20,7 @@ def test_request_is_handled_once_even_if_the_disk_hangs(
 ) -> None:
     monkeypatch.setattr(request_prefetcher, "MAX_PREFETCH_SECONDS", 0.0)
     tree, connection, loop = Tree(os.open(tmp_path, os.O_RDONLY)), Mock(fd=3), Mock(readers=ManualLoop())
+    loop.metadata_readers = None
     context = Mock(tree=tree, connection=connection, node=lambda _: tree.root)
     request = IN_HEADER.pack(0, Op.LISTXATTR, 1, ROOT_NODE, 0, 0, 7, 0, 0) + GETXATTR.pack(0, 0)
     request_prefetcher.RequestPrefetcher(context, loop).handle(memoryview(request))
