@@ -6,6 +6,7 @@ references to the nodes until the reply.
 
 from __future__ import annotations
 
+import errno
 import os
 import time
 from collections.abc import Callable
@@ -63,6 +64,8 @@ class RequestPrefetcher:
         self._hard_links = HardLinkSearch(context.tree, loop.readers)
         self._clients = WarmClients()
         self.warm_clients = self._clients.ids
+        self.answer_natively: Callable[[bytes], bool] | None = None
+        """Offers a deferred request to the fast path, and returns whether that has answered it."""
         self._deadlines: dict[Callable[[], None], float] = {}
         """When each request that waits for a prefetch continues at the latest, oldest first."""
         self._is_timer_running = False
@@ -115,7 +118,14 @@ class RequestPrefetcher:
         return partial(self._resume, bytes(request))
 
     def _resume(self, request: bytes) -> None:
-        if self._connection.fd >= 0:
+        if self._connection.fd < 0:
+            return
+        try:
+            is_answered = self.answer_natively is not None and self.answer_natively(request)
+        except OSError as error:
+            self._connection.refuse(IN_HEADER.unpack_from(request)[2], error.errno or errno.EIO)
+            return
+        if not is_answered:
             self._connection.dispatch(memoryview(request))
 
     def _on_prefetched(self, operation: int, client: int, resume: Callable[[], None], has_read_disk: bool) -> None:

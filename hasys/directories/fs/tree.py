@@ -111,20 +111,23 @@ class Tree:
             raise _make_oserror(errno.ENOENT)
         directory = parent.file if parent.file is not None else self.open(parent)
         stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
-        node = self.nodes.get(stat.st_ino)
+        return self.record_entry(parent, name, stat.st_dev, stat.st_ino, stat.st_mode >> 12), stat
+
+    def record_entry(self, parent: Node, name: bytes, device: int, inode: int, kind: int) -> Node:
+        """Finish a :meth:`lookup` of a name that is not reserved, given its current status."""
+        node = self.nodes.get(inode)
         if node is not None and not node.lookups and not node.refs:
             self.drop_if_unused(node)  # it was looked up, but never referenced
             node = None
         if node is None:
-            if stat.st_dev != self.device:
+            if device != self.device:
                 raise _make_oserror(errno.EXDEV)
-            kind = stat.st_mode >> 12
-            node = Node(stat.st_ino, kind, parent, name, child_exclusion(parent.inner, name, kind == DIRECTORY))
+            node = Node(inode, kind, parent, name, child_exclusion(parent.inner, name, kind == DIRECTORY))
             parent.refs += 1
-            self.nodes[stat.st_ino] = node
+            self.nodes[inode] = node
         elif (node.parent is not parent or node.name != name) and node is not self.root:
             self.add_name(node, parent, name)
-        return node, stat
+        return node
 
     def stat(self, node: Node) -> os.stat_result:
         """Return the current status of a node."""

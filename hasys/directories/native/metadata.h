@@ -22,6 +22,13 @@ typedef struct {
     int fd, kind;
 } OpenNode;
 
+extern PyTypeObject *requests_type;
+
+/* Return whether a request only looks up or lists the entries of a directory. */
+int is_entry_query(uint32_t opcode);
+/* Answer such a request after its prefetch. */
+PyObject *answer_query(PyObject *module, PyObject *arguments);
+
 /* Return a borrowed reference to an attribute that the object stores, or NULL with an exception set. */
 PyObject *borrow_attr(PyObject *object, PyObject *name);
 /* Discard the result of a call, and return whether it succeeded. */

@@ -190,20 +190,44 @@ static const char *get_name(const char *body, size_t size, size_t offset)
            ? body + offset : NULL;
 }
 
-/* Handle a LOOKUP of a name that does not exist, which precedes every creation. */
+/* Look up an entry of an open directory, and count the kernel's reference to it. Return 1 if it does not exist, -1 with
+   an exception set, and otherwise 0. `out` stays empty after any failure. */
+static int look_up_entry(Requests *self, PyObject *directory, const char *name, struct fuse_entry_out *out)
+{
+    struct stat info;
+    long long fd = get_int_attr(directory, s_file);
+    int error;
+    Py_BEGIN_ALLOW_THREADS
+    error = fstatat((int)fd, name, &info, AT_SYMLINK_NOFOLLOW) < 0 ? errno : 0;
+    Py_END_ALLOW_THREADS
+    if (error)
+        return error == ENOENT ? 1 : decline();
+    PyObject *node = find_known_entry(self->tree, directory, name, info.st_ino);
+    if (node == NULL && !PyErr_Occurred()
+        && succeeded(PyObject_CallMethod(self->tree, "record_entry", "OyKKi", directory, name,
+                                         (unsigned long long)info.st_dev, (unsigned long long)info.st_ino,
+                                         (int)(info.st_mode >> 12))))
+        node = find_by_number(self->nodes, info.st_ino);
+    long long lookups = node == NULL || node == borrow_attr(self->tree, s_root) ? -1 : get_int_attr(node, s_lookups);
+    if (lookups < 0 || set_int_attr(node, s_lookups, (uint64_t)lookups + 1) < 0)
+        return decline();
+    *out = (struct fuse_entry_out){.nodeid = info.st_ino, .entry_valid = CACHE_SECONDS, .attr_valid = CACHE_SECONDS,
+                                   .attr = encode_attributes(&info)};
+    return 0;
+}
+
 static int look_up(Requests *self, const struct fuse_in_header *header, const char *name)
 {
     PyObject *node = name == NULL ? NULL : find_node(self, header->nodeid);
-    long long fd = node == NULL ? -1 : get_int_attr(node, s_file);
-    if (fd < 0)
+    long long fd = node == NULL ? -2 : get_int_attr(node, s_file);
+    if (fd < -1 || (fd < 0 && !succeeded(PyObject_CallMethodObjArgs(self->tree, s_open, node, NULL))))
         return 0;
-    struct stat info;
-    int missing;
-    Py_BEGIN_ALLOW_THREADS
-    missing = fstatat((int)fd, name, &info, AT_SYMLINK_NOFOLLOW) < 0 && errno == ENOENT;
-    Py_END_ALLOW_THREADS
     struct fuse_entry_out out = {.entry_valid = CACHE_SECONDS};
-    return missing ? reply_now(self, header->unique, 0, &out, sizeof out) : 0;
+    int is_absent = look_up_entry(self, node, name, &out);
+    if (is_absent <= 0 && !out.nodeid)
+        return is_absent;
+    int result = reply_now(self, header->unique, 0, &out, sizeof out);
+    return result > 0 && !is_absent && call_no_args(self->on_node_added) < 0 ? -1 : result;
 }
 
 static int get_attributes(Requests *self, const struct fuse_in_header *header)
@@ -215,27 +239,6 @@ static int get_attributes(Requests *self, const struct fuse_in_header *header)
         return 0;
     struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(&info)};
     return reply_now(self, header->unique, 0, &out, sizeof out);
-}
-
-/* Look up one entry for READDIRPLUS. After an error, `out` stays empty and the kernel sends a LOOKUP later. */
-static int look_up_entry(Requests *self, PyObject *directory, const char *name, struct fuse_entry_out *out)
-{
-    struct stat info;
-    long long fd = get_int_attr(directory, s_file);
-    int found;
-    Py_BEGIN_ALLOW_THREADS
-    found = fstatat((int)fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0;
-    Py_END_ALLOW_THREADS
-    PyObject *node = found && !PyErr_Occurred() ? find_known_entry(self->tree, directory, name, info.st_ino) : NULL;
-    if (found && node == NULL && !PyErr_Occurred()
-        && succeeded(PyObject_CallMethod(self->tree, "lookup", "Oy", directory, name)))
-        node = find_by_number(self->nodes, info.st_ino);
-    long long lookups = node == NULL ? -1 : get_int_attr(node, s_lookups);
-    if (lookups < 0 || set_int_attr(node, s_lookups, (uint64_t)lookups + 1) < 0)
-        return decline();
-    *out = (struct fuse_entry_out){.nodeid = info.st_ino, .entry_valid = CACHE_SECONDS, .attr_valid = CACHE_SECONDS,
-                                   .attr = encode_attributes(&info)};
-    return 0;
 }
 
 /* Handle READDIR and READDIRPLUS below the root, which alone has hidden names. */
@@ -533,4 +536,19 @@ int handle_metadata_request(Requests *self, const struct fuse_in_header *header,
 {
     int result = self->tree == Py_None ? 0 : handle_unless_cold(self, header, body, size, dispatch);
     return result == 0 ? decline() : result;
+}
+
+/* answer_query(requests, request) */
+PyObject *answer_query(PyObject *module, PyObject *arguments)
+{
+    Requests *self;
+    const struct fuse_in_header *header;
+    Py_ssize_t size;
+    (void)module;
+    if (!PyArg_ParseTuple(arguments, "O!y#", requests_type, &self, &header, &size))
+        return NULL;
+    if (self->tree == Py_None || (size_t)size < sizeof *header || !is_entry_query(header->opcode))
+        return Py_NewRef(Py_False);
+    int result = dispatch(self, header, (const char *)(header + 1), (size_t)size - sizeof *header);
+    return result < 0 || decline() < 0 ? NULL : PyBool_FromLong(result);
 }
