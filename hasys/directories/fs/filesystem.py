@@ -71,13 +71,13 @@ class FuseFileSystem:
         ):
             self.connection.handlers.update(group.handlers)
         self.connection.handlers[Op.STATFS] = self._statfs
-        self._prefetcher = self.connection.prefetcher = RequestPrefetcher(context, loop)
+        self.connection.prefetcher = RequestPrefetcher(context, loop)
         if isinstance(replicator, Primary):
             replicator.lookahead.disk_reads = blocks_read
         ready = self.connection.ready
         if isinstance(replicator, Primary) and not native.DISABLED_REASON:
             syncs = loop.syncs if isinstance(loop.syncs, native.extension.Syncs) else None
-            requests = native.extension.Requests(
+            ready = native.extension.Requests(
                 self.connection,
                 inode_numbers.nodes,
                 disk.unsynced_files,
@@ -87,8 +87,7 @@ class FuseFileSystem:
                 syncs,
                 None if stable_inodes else disk.tree,
                 cache_limiter.check,
-            )
-            ready, self._prefetcher.answer_natively = requests.ready, partial(native.extension.answer_query, requests)
+            ).ready
         loop.watch(self.connection.fd, ready)
 
     def flush_dirty_pages(self, on_done: Callable[[], None]) -> None:
@@ -102,7 +101,6 @@ class FuseFileSystem:
         """Close the FUSE connection. Every request that still waits for a reply fails."""
         self._loop.unwatch(self.connection.fd)
         self.connection.close()
-        self._prefetcher.answer_natively = None  # The garbage collector cannot see this cycle.
 
     def _on_unmounted(self) -> None:
         self.close()

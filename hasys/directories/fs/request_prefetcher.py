@@ -6,7 +6,6 @@ references to the nodes until the reply.
 
 from __future__ import annotations
 
-import errno
 import os
 import time
 from collections.abc import Callable
@@ -54,7 +53,7 @@ _DEFERRABLE = _PREDICTED | _OBJECT_CHANGES | {Op.READ, Op.FSYNCDIR, Op.STATFS}
 class RequestPrefetcher:
     """Stands between the connection and the request handlers of one mount.
 
-    The native fast path accesses ``warm_clients``, :meth:`defer` and :meth:`on_stall` by name.
+    The native fast path accesses the public attributes and methods by name.
     """
 
     def __init__(self, context: RequestContext, loop: EventLoop) -> None:
@@ -62,11 +61,10 @@ class RequestPrefetcher:
         self._connection = context.connection
         self._loop = loop
         self._hard_links = HardLinkSearch(context.tree, loop.readers)
-        self._clients = WarmClients()
-        self.warm_clients = self._clients.ids
-        self.answer_natively: Callable[[bytes], bool] | None = None
-        """Offers a deferred request to the fast path, and returns whether that has answered it."""
-        self._deadlines: dict[Callable[[], None], float] = {}
+        self.readers = loop.metadata_readers
+        self.clients = WarmClients()
+        self.warm_clients = self.clients.ids
+        self.deadlines: dict[Callable[[], None], float] = {}
         """When each request that waits for a prefetch continues at the latest, oldest first."""
         self._is_timer_running = False
 
@@ -84,7 +82,7 @@ class RequestPrefetcher:
     def on_stall(self, operation: int, client: int, seconds: float) -> None:
         """Record that the request of a warm client has waited for the disk in the event loop."""
         if operation in _QUERIES:
-            self._clients.record_stall(client, seconds, time.monotonic())
+            self.clients.record_stall(client, seconds, time.monotonic())
         else:
             self.warm_clients.discard(client)
 
@@ -103,51 +101,49 @@ class RequestPrefetcher:
             close.add_done_callback(lambda _: self._loop.call_soon(resume))
         elif read is not None:
             resume = self._continuation(request)
-            self._deadlines[resume] = time.monotonic() + MAX_PREFETCH_SECONDS
-            self._start_timer()
-            readers, on_done = self._loop.metadata_readers, partial(self._on_prefetched, operation, client, resume)
-            if readers is None or not prefetch.prefetch_natively(readers, node, read, on_done):
+            self.set_deadline(resume)
+            on_done = partial(self._on_prefetched, operation, client, resume)
+            if self.readers is None or not prefetch.prefetch_natively(self.readers, node, read, on_done):
                 prefetch.prefetch(self._loop.readers, node, read, on_done)
         else:
             self._record(operation, client, False)
             return False
         return True
 
+    def set_deadline(self, resume: Callable[[], None]) -> None:
+        """Call ``resume`` when its prefetch is overdue, unless it has been removed from ``deadlines`` by then."""
+        self.deadlines[resume] = time.monotonic() + MAX_PREFETCH_SECONDS
+        if not self._is_timer_running:
+            self._start_timer()
+
     def _continuation(self, request: memoryview | bytes) -> Callable[[], None]:
         """Return a function that dispatches a copy of the request. A view would keep a large buffer in use."""
         return partial(self._resume, bytes(request))
 
     def _resume(self, request: bytes) -> None:
-        if self._connection.fd < 0:
-            return
-        try:
-            is_answered = self.answer_natively is not None and self.answer_natively(request)
-        except OSError as error:
-            self._connection.refuse(IN_HEADER.unpack_from(request)[2], error.errno or errno.EIO)
-            return
-        if not is_answered:
+        if self._connection.fd >= 0:
             self._connection.dispatch(memoryview(request))
 
     def _on_prefetched(self, operation: int, client: int, resume: Callable[[], None], has_read_disk: bool) -> None:
         self._record(operation, client, has_read_disk)
-        if self._deadlines.pop(resume, None) is not None:
+        if self.deadlines.pop(resume, None) is not None:
             resume()
 
     def _start_timer(self) -> None:
-        if self._deadlines and not self._is_timer_running:
+        if self.deadlines and not self._is_timer_running:
             self._is_timer_running = True
-            self._loop.call_later(next(iter(self._deadlines.values())) - time.monotonic(), self._resume_overdue)
+            self._loop.call_later(next(iter(self.deadlines.values())) - time.monotonic(), self._resume_overdue)
 
     def _resume_overdue(self) -> None:
         self._is_timer_running, now = False, time.monotonic()
-        for resume in [resume for resume, deadline in self._deadlines.items() if deadline <= now]:
-            del self._deadlines[resume]
+        for resume in [resume for resume, deadline in self.deadlines.items() if deadline <= now]:
+            del self.deadlines[resume]
             resume()
         self._start_timer()
 
     def _record(self, operation: int, client: int, has_read_disk: bool) -> None:
         if operation in _PREDICTED:
-            self._clients.record(client, has_read_disk, time.monotonic())
+            self.clients.record(client, has_read_disk, time.monotonic())
 
     def _missing_read(self, operation: int, node: Node, body: memoryview) -> prefetch.Read | None:
         """Return what a request needs and may not find in the cache."""

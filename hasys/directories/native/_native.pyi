@@ -88,9 +88,6 @@ class MetadataReaders:
     def ready(self, events: int, /) -> None: ...
     def close(self) -> None: ...
 
-def answer_query(requests: Requests, request: bytes, /) -> bool:
-    """Answer a lookup or a listing after its prefetch. Return False if Python must handle the request."""
-
 def is_path_cached(directory: int, path: bytes, /) -> bool:
     """Return the result of :func:`hasys.directories.fs.syscalls.is_path_cached`."""
 

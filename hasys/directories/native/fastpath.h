@@ -28,7 +28,7 @@ enum { FILES_IDS, FILES_WRITTEN, FILES_TREE };  /* The items of an entry of Fast
 #define NAMES(X) \
     X(absent_xattrs) X(add_created) X(birth_time) X(directories) X(drop_if_unused) X(get_or_assign_id) X(lookups) \
     X(new_id) X(nodes) X(parent) X(push_soon) X(push_timer_running) X(refs) X(root) X(stopped) \
-    X(defer) X(prefetcher) X(warm_clients) \
+    X(clients) X(deadlines) X(defer) X(prefetcher) X(readers) X(record) X(set_deadline) X(warm_clients) \
     X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) \
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \

@@ -22,19 +22,23 @@ typedef struct {
     int fd, kind;
 } OpenNode;
 
-extern PyTypeObject *requests_type;
-
-/* Return whether a request only looks up or lists the entries of a directory. */
-int is_entry_query(uint32_t opcode);
-/* Answer such a request after its prefetch. */
-PyObject *answer_query(PyObject *module, PyObject *arguments);
-
 /* Return a borrowed reference to an attribute that the object stores, or NULL with an exception set. */
 PyObject *borrow_attr(PyObject *object, PyObject *name);
 /* Discard the result of a call, and return whether it succeeded. */
 int succeeded(PyObject *result);
 /* Return 0 to let Python repeat the operation, which reports an OSError itself. Return -1 for any other exception. */
 int decline(void);
+
+/* Return a borrowed reference to the node with this FUSE node ID, or NULL. */
+PyObject *find_node(Requests *self, uint64_t node_id);
+/* Return the name that ends a request after `offset` bytes of arguments, or NULL if it is not an ordinary one. */
+const char *get_request_name(const char *body, size_t size, size_t offset);
+/* Handle a request now, even if that waits for the disk. */
+int dispatch_metadata_request(Requests *self, const struct fuse_in_header *header, const char *body, size_t size);
+/* Handle a lookup or a listing now if it is cached, and otherwise after a prefetch. */
+int handle_cold_query(Requests *self, PyObject *prefetcher, const struct fuse_in_header *header, const char *body,
+                      size_t size);
+double monotonic_seconds(void);
 
 /* Fill in `result` and return 1 if the node qualifies as an OpenNode. */
 int find_open_node(PyObject *node, OpenNode *result);

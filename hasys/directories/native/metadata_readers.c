@@ -31,8 +31,7 @@ typedef struct job {
     struct job *next;
     void (*read)(const struct job *job, int fd);  /* NULL if opening the path is enough. */
     int start, has_read_disk;
-    unsigned long long position;       /* This and the next two are the arguments of read_listing. */
-    unsigned size, inodes;
+    Listing listing;
     PyObject *on_done;
     char path[];                       /* Below `start`. It is empty for that object itself. */
 } Job;
@@ -56,6 +55,14 @@ static int open_beneath(int directory, const char *path, uint64_t resolve)
     return (int)syscall(OPENAT2, directory, path, how, sizeof how);
 }
 
+int is_cached(int directory, const char *path)
+{
+    int fd = open_beneath(directory, path, CACHED_ONLY);
+    if (fd >= 0)
+        close(fd);
+    return fd >= 0 || errno == ENOENT;
+}
+
 /* is_path_cached(directory, path) */
 PyObject *is_path_cached(PyObject *module, PyObject *arguments)
 {
@@ -64,10 +71,7 @@ PyObject *is_path_cached(PyObject *module, PyObject *arguments)
     (void)module;
     if (!PyArg_ParseTuple(arguments, "iy", &directory, &path))
         return NULL;
-    int fd = open_beneath(directory, path, CACHED_ONLY);
-    if (fd >= 0)
-        close(fd);
-    return PyBool_FromLong(fd >= 0 || errno == ENOENT);
+    return PyBool_FromLong(is_cached(directory, path));
 }
 
 static void read_xattrs(const Job *job, int fd)
@@ -91,9 +95,10 @@ static void read_listing(const Job *job, int directory)
     int fd = openat(directory, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0)
         return;
-    size_t count = 0, limit = job->size < sizeof buffer ? job->size : sizeof buffer;
-    ssize_t size = lseek(fd, (off_t)job->position, SEEK_SET) < 0 ? -1 : syscall(SYS_getdents64, fd, buffer, limit);
-    for (ssize_t offset = 0; offset < size && count < job->inodes; offset += entries[count++]->d_reclen)
+    size_t count = 0, limit = job->listing.size < sizeof buffer ? job->listing.size : sizeof buffer;
+    ssize_t size = lseek(fd, (off_t)job->listing.position, SEEK_SET) < 0 ? -1
+                 : syscall(SYS_getdents64, fd, buffer, limit);
+    for (ssize_t offset = 0; offset < size && count < job->listing.inodes; offset += entries[count++]->d_reclen)
         entries[count] = (const struct dirent64 *)(buffer + offset);
     qsort(entries, count, sizeof *entries, compare_inodes);  /* Neighboring inodes share a block. */
     struct stat info;
@@ -158,31 +163,43 @@ static void add_thread(Readers *self)
     pthread_sigmask(SIG_SETMASK, &previous, NULL);
 }
 
-/* Queue a job with the arguments (start, path, on_done[, position, size, inodes]). Return False if that is not
-   possible. */
-static PyObject *submit(PyObject *object, PyObject *arguments, void (*read)(const Job *job, int fd))
+/* Queue a copy of `fields` with its own descriptor. Return 0 if that is not possible. */
+static int start_job(Readers *self, Job *fields, const char *path)
 {
-    Readers *self = (Readers *)object;
-    Job fields = {.read = read};
-    const char *path;
-    if (!PyArg_ParseTuple(arguments, "iyO|KII", &fields.start, &path, &fields.on_done, &fields.position, &fields.size,
-                          &fields.inodes))
-        return NULL;
     if (self->jobs >= self->threads && self->threads < MAX_THREADS && self->event_fd >= 0)
         add_thread(self);
     size_t size = strlen(path) + 1;
     Job *job = self->threads == 0 || size > PATH_MAX ? NULL : malloc(sizeof *job + size);
-    if (job == NULL || (fields.start = fcntl(fields.start, F_DUPFD_CLOEXEC, 0)) < 0) {
+    if (job == NULL || (fields->start = fcntl(fields->start, F_DUPFD_CLOEXEC, 0)) < 0) {
         free(job);
-        return Py_NewRef(Py_False);
+        return 0;
     }
-    *job = fields;
+    *job = *fields;
     memcpy(job->path, path, size);
     Py_INCREF(job->on_done);
     self->jobs++;
     push(self, &self->todo, job);
     sem_post(&self->work);
-    return Py_NewRef(Py_True);
+    return 1;
+}
+
+int start_entry_read(PyObject *readers, int start, const char *path, const Listing *listing, PyObject *on_done)
+{
+    Job fields = {.read = listing == NULL ? NULL : read_listing, .start = start, .on_done = on_done};
+    if (listing != NULL)
+        fields.listing = *listing;
+    return start_job((Readers *)readers, &fields, path);
+}
+
+/* The arguments are (start, path, on_done[, position, size, inodes]). */
+static PyObject *submit(PyObject *object, PyObject *arguments, void (*read)(const Job *job, int fd))
+{
+    Job fields = {.read = read};
+    const char *path;
+    if (!PyArg_ParseTuple(arguments, "iyO|KII", &fields.start, &path, &fields.on_done, &fields.listing.position,
+                          &fields.listing.size, &fields.listing.inodes))
+        return NULL;
+    return PyBool_FromLong(start_job((Readers *)object, &fields, path));
 }
 
 static PyObject *readers_read_entry(PyObject *object, PyObject *arguments)

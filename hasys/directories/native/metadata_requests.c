@@ -137,7 +137,7 @@ static struct fuse_attr encode_attributes(const struct stat *info)
         .rdev = (uint32_t)info->st_rdev, .blksize = (uint32_t)info->st_blksize};
 }
 
-static PyObject *find_node(Requests *self, uint64_t node_id)
+PyObject *find_node(Requests *self, uint64_t node_id)
 {
     return node_id == FUSE_ROOT_ID ? borrow_attr(self->tree, s_root) : find_by_number(self->nodes, node_id);
 }
@@ -183,8 +183,7 @@ static int open_parent(Requests *self, const struct fuse_in_header *header, Open
            && is_plain_stream(self, parent->id);
 }
 
-/* Return the name that ends a request after `offset` bytes of arguments, or NULL if it is not an ordinary one. */
-static const char *get_name(const char *body, size_t size, size_t offset)
+const char *get_request_name(const char *body, size_t size, size_t offset)
 {
     return size > offset && body[size - 1] == '\0' && is_ordinary_name(body + offset, size - offset - 1)
            ? body + offset : NULL;
@@ -498,32 +497,32 @@ static int forget(Requests *self, const struct fuse_in_header *header, const cha
     return HANDLED_AND_ANSWERED;
 }
 
-static int dispatch(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
+int dispatch_metadata_request(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
 {
     const struct fuse_mknod_in *file = (const struct fuse_mknod_in *)body;
     const struct fuse_mkdir_in *directory = (const struct fuse_mkdir_in *)body;
     const char *name;
     switch (header->opcode) {
     case FUSE_LOOKUP:
-        return look_up(self, header, get_name(body, size, 0));
+        return look_up(self, header, get_request_name(body, size, 0));
     case FUSE_GETATTR:
         return get_attributes(self, header);
     case FUSE_READDIR:
     case FUSE_READDIRPLUS:
         return read_directory(self, header, body, size);
     case FUSE_GETXATTR:
-        return get_xattr(self, header, get_name(body, size, sizeof(struct fuse_getxattr_in)));
+        return get_xattr(self, header, get_request_name(body, size, sizeof(struct fuse_getxattr_in)));
     case FUSE_SETATTR:
         return set_attributes(self, header, body, size);
     case FUSE_MKNOD:
-        name = get_name(body, size, sizeof *file);
+        name = get_request_name(body, size, sizeof *file);
         return name != NULL && S_ISREG(file->mode) ? create(self, header, name, file->mode, file->umask) : 0;
     case FUSE_MKDIR:
-        name = get_name(body, size, sizeof *directory);
+        name = get_request_name(body, size, sizeof *directory);
         return name != NULL ? create(self, header, name, (directory->mode & 07777) | S_IFDIR, directory->umask) : 0;
     case FUSE_UNLINK:
     case FUSE_RMDIR:
-        return remove_name(self, header, get_name(body, size, 0));
+        return remove_name(self, header, get_request_name(body, size, 0));
     case FUSE_FORGET:
     case FUSE_BATCH_FORGET:
         return forget(self, header, body, size);
@@ -534,21 +533,6 @@ static int dispatch(Requests *self, const struct fuse_in_header *header, const c
 
 int handle_metadata_request(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
 {
-    int result = self->tree == Py_None ? 0 : handle_unless_cold(self, header, body, size, dispatch);
+    int result = self->tree == Py_None ? 0 : handle_unless_cold(self, header, body, size, dispatch_metadata_request);
     return result == 0 ? decline() : result;
-}
-
-/* answer_query(requests, request) */
-PyObject *answer_query(PyObject *module, PyObject *arguments)
-{
-    Requests *self;
-    const struct fuse_in_header *header;
-    Py_ssize_t size;
-    (void)module;
-    if (!PyArg_ParseTuple(arguments, "O!y#", requests_type, &self, &header, &size))
-        return NULL;
-    if (self->tree == Py_None || (size_t)size < sizeof *header || !is_entry_query(header->opcode))
-        return Py_NewRef(Py_False);
-    int result = dispatch(self, header, (const char *)(header + 1), (size_t)size - sizeof *header);
-    return result < 0 || decline() < 0 ? NULL : PyBool_FromLong(result);
 }

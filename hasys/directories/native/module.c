@@ -1,7 +1,7 @@
 /* The module definition, and helper functions that the other files share. */
 
 #include "change_scan.h"
-#include "metadata.h"
+#include "fastpath.h"
 #include "metadata_readers.h"
 
 #include <errno.h>
@@ -10,7 +10,7 @@
 #define DEFINE(name) PyObject *s_##name;
 NAMES(DEFINE)
 
-PyTypeObject *pipe_type, *reply_type, *requests_type;
+PyTypeObject *pipe_type, *reply_type;
 
 long long get_int_attr(PyObject *object, PyObject *name)
 {
@@ -69,7 +69,6 @@ size_t pwrite_all(int fd, const char *data, size_t size, off_t offset)
 }
 
 static PyMethodDef functions[] = {
-    {"answer_query", answer_query, METH_VARARGS, "Answer a deferred lookup or listing."},
     {"entries", scan_entries, METH_VARARGS, "See Bulk.entries."},
     {"fingerprints", fingerprint_entries, METH_VARARGS, "See ObjectStore.fingerprint_entries."},
     {"is_path_cached", is_path_cached, METH_VARARGS, "See syscalls.is_path_cached."},
@@ -99,8 +98,7 @@ PyMODINIT_FUNC PyInit__native(void)
         return NULL;
     pipe_type = add_type(module, "Pipe", &pipe_spec);
     reply_type = add_type(module, "Answer", &reply_spec);
-    requests_type = add_type(module, "Requests", &requests_spec);
-    if (pipe_type == NULL || reply_type == NULL || requests_type == NULL
+    if (pipe_type == NULL || reply_type == NULL || add_type(module, "Requests", &requests_spec) == NULL
         || add_type(module, "MetadataReaders", &metadata_readers_spec) == NULL
         || add_type(module, "Syncs", &syncs_spec) == NULL) {
         Py_DECREF(module);

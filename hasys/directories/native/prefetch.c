@@ -19,7 +19,7 @@ long blocks_read(void)
     return getrusage(RUSAGE_THREAD, &usage) < 0 ? 0 : usage.ru_inblock;
 }
 
-static double monotonic_seconds(void)
+double monotonic_seconds(void)
 {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
@@ -64,23 +64,21 @@ static int defer_request(PyObject *prefetcher, const struct fuse_in_header *head
     return status;
 }
 
-int is_entry_query(uint32_t opcode)
-{
-    return opcode == FUSE_LOOKUP || opcode == FUSE_READDIR || opcode == FUSE_READDIRPLUS;
-}
-
 int handle_unless_cold(Requests *self, const struct fuse_in_header *header, const char *body, size_t size,
                        RequestHandler handler)
 {
     uint32_t opcode = header->opcode;
+    int is_query = opcode == FUSE_LOOKUP || opcode == FUSE_READDIR || opcode == FUSE_READDIRPLUS;
     int is_change = opcode == FUSE_MKNOD || opcode == FUSE_MKDIR || opcode == FUSE_UNLINK || opcode == FUSE_RMDIR;
     /* The fast path handles other requests only if their object is open, which keeps its inode in the cache. */
-    PyObject *prefetcher = is_entry_query(opcode) || is_change ? borrow_attr(self->connection, s_prefetcher) : Py_None;
+    PyObject *prefetcher = is_query || is_change ? borrow_attr(self->connection, s_prefetcher) : Py_None;
     if (prefetcher == Py_None)
         return handler(self, header, body, size);
     int is_warm = is_warm_client(prefetcher, header->pid);
     if (is_warm < 0)
-        return is_warm;
+        return -1;
+    if (!is_warm && is_query)
+        return handle_cold_query(self, prefetcher, header, body, size);
     if (!is_warm) {
         int status = defer_request(prefetcher, header, size);
         return status != 0 ? status : handler(self, header, body, size);

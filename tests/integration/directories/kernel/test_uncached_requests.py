@@ -104,6 +104,27 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
         rig.env.assert_identical()
 
 
+def test_lookup_overtakes_an_uncached_one_in_the_same_directory(tmp_path: Path) -> None:
+    with slow_primary(tmp_path, count=1) as rig, ThreadPoolExecutor() as clients:
+        (node,) = rig.env.nodes
+        node.command_prefix = _WITHOUT_TIMERS
+        (node.path / "flat").mkdir()
+        (node.path / "flat/cached").write_text("abc")
+        rig.env.start()
+        with (rig.disk.path / "data/flat/cached").open():
+            rig.empty_caches()
+            wait_until(lambda: not _pending_reads(rig), "no earlier read can be mistaken for that of the request")
+            rig.disk.set_speed(latency=1000)
+            try:
+                waiting = clients.submit((node.path / "flat/absent").exists)
+                wait_until(lambda: _pending_reads(rig) > 0, "the disk is read")
+                assert clients.submit(os.stat, node.path / "flat/cached").result(TIMEOUT_SECONDS).st_size == 3
+                assert not waiting.done()
+            finally:
+                rig.disk.set_speed()
+        assert not waiting.result()
+
+
 @pytest.mark.parametrize("write_back", [(), ("data",)])
 def test_allocation_in_steps_changes_exactly_its_range(tmp_path: Path, write_back: tuple[str, ...]) -> None:
     size, punch_hole = 4 * MIN_STEP_BYTES + 5, 3
