@@ -31,6 +31,7 @@ from tests.support.directories.worker_overrides import override_prefix
 
 _IN_NAMESPACE_ENV = "HASYS_BENCH_INSIDE"
 _PARTS, _UNLIMITED_PARTS = 10, 4
+_READ_AHEAD_BYTES = 128 << 10
 
 
 def _mount_tree(image: Path, path: Path, objects: int) -> None:
@@ -54,12 +55,15 @@ def _lock_metadata(image: Path, path: Path) -> mmap.mmap:
     libc, end = ctypes.CDLL(None, use_errno=True), 0
     with open(device, "rb") as blocks, image.open("rb", buffering=0) as file:
         mapping = mmap.mmap(blocks.fileno(), image.stat().st_size, access=mmap.ACCESS_COPY)
+        mapping.madvise(mmap.MADV_RANDOM)  # Page faults would create large folios, which ext4 searches linearly.
         address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
         libc.mprotect(ctypes.c_void_p(address), ctypes.c_size_t(len(mapping)), mmap.PROT_READ)  # Or mlock would copy.
         with suppress(OSError):  # There is no data after the last hole.
             while end < len(mapping):
                 start = file.seek(end, os.SEEK_DATA)
                 end = file.seek(start, os.SEEK_HOLE)
+                for offset in range(start, end, _READ_AHEAD_BYTES):
+                    os.posix_fadvise(blocks.fileno(), offset, _READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
                 failed = libc.mlock(ctypes.c_void_p(address + start), ctypes.c_size_t(end - start))
                 assert not failed, f"mlock: {os.strerror(ctypes.get_errno())}"
     return mapping
