@@ -5,7 +5,6 @@ These *suspects* either have a ctime that another program may have caused, or we
 
 from __future__ import annotations
 
-import errno
 import os
 import sys
 import threading
@@ -15,12 +14,13 @@ from dataclasses import dataclass
 from stat import S_ISDIR
 
 from hasys.directories.control_protocol import Directory
-from hasys.directories.fs.tree import ID_XATTR, RESERVED_NAMES
+from hasys.directories.fs.tree import RESERVED_NAMES
 from hasys.directories.fs.virtual_root import root_id
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.protocol import unlogged_changes
-from hasys.directories.protocol.changes import ROOT, ObjectId
+from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.environment_interfaces import IntentRecord
+from hasys.directories.storage.duplicate_ids import read_id
 from hasys.directories.storage.incarnation import birth_time
 from hasys.directories.storage.inode_tables.search import find_inodes
 from hasys.directories.storage.offline_change_scan import Cutoff, Finding
@@ -89,6 +89,9 @@ class Inspection:
         self._lock = threading.Lock()
         self._records: dict[ObjectId, IntentRecord] = {}
         self._suspect_count = 0
+        self._suspect_inodes: set[int] = set()
+        """The suspects that have an ID."""
+        self._has_arrivals = False
         self._wanted: FileFilter | None = None
         """Selects the files that may have changed. None if there are none."""
         self._limit = sys.maxsize
@@ -108,6 +111,15 @@ class Inspection:
         if self._suspect_count > MAX_SUSPECTS:
             return unlogged_changes.tree_records(self._top.id, self._top.name)
         return self._records.values()
+
+    @property
+    def may_have_duplicate_ids(self) -> bool:
+        """Whether a suspect may have brought an ID into the replica."""
+        return self._has_arrivals or self._suspect_count > MAX_SUSPECTS
+
+    def is_suspect(self, inode: int) -> bool:
+        """Return whether the records cover an object that has an ID."""
+        return inode in self._suspect_inodes or self._suspect_count > MAX_SUSPECTS
 
     def _search_inode_tables(self, cutoff: Cutoff) -> None:
         """Find out which inodes have changed, so that the walk needs only names, or is not needed at all."""
@@ -172,9 +184,14 @@ class Inspection:
         is_revealed = was_excluded and entry.former_exclusion is not entry.exclusion
         is_suspect = entry.is_changed or entry.may_have_moved or is_revealed
         if is_suspect or is_directory:
-            entry.id = self._read_id(fd, name, status.st_ino)
+            # None is assigned here, because an object without an ID may adopt the primary's.
+            entry.id = read_id(b"/proc/self/fd/%d/%s" % (fd, name), status.st_ino, self._birth_time)
         if is_suspect:
             self._add_suspect(entry)
+            if entry.id and self._suspect_count <= MAX_SUSPECTS:
+                self._suspect_inodes.add(status.st_ino)
+            if entry.id and (entry.may_have_moved or is_revealed):
+                self._has_arrivals = True
         return entry if is_directory and not isinstance(entry.exclusion, Excluded) else None
 
     def _check_ctime(self, entry: _Entry, status: os.stat_result) -> None:
@@ -185,16 +202,6 @@ class Inspection:
             if self.finding is None or rank > self.finding.relevance_sort_key:
                 path = b"/".join((os.fsencode(self._directory.path), *(item.name for item in entry.lineage()[1:])))
                 self.finding = Finding(path[:_MAX_PATH_BYTES].decode(errors="replace"), *rank)
-
-    def _read_id(self, fd: int, name: bytes, inode: int) -> ObjectId:
-        """Return an object's ID. None is assigned here, because an object without one may adopt the primary's."""
-        try:
-            value = os.getxattr(b"/proc/self/fd/%d/%s" % (fd, name), ID_XATTR, follow_symlinks=False)
-        except OSError as error:
-            if error.errno not in (errno.ENODATA, errno.ENOTSUP):
-                raise
-            return b""
-        return value[: len(ROOT)] if value[len(ROOT) :] == (inode ^ self._birth_time).to_bytes(8) else b""
 
     def _add_suspect(self, entry: _Entry) -> None:
         """Record an object, and also its directory unless the other replicas know the object under this name."""

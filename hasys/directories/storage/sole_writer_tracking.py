@@ -19,8 +19,10 @@ from hasys.directories.paths import METADATA_DIR
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.storage import bypassing_writer_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
+from hasys.directories.storage.duplicate_ids import SearchedDirectory, remove_duplicate_ids
 from hasys.directories.storage.inspection import Inspection
 from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Cutoff, Finding, compute_ctime_cutoff
+from hasys.model.directory_exclusions import parse_exclusions
 from hasys.model.errors import Refused
 from hasys.util.files import ensure_private_directory
 
@@ -78,6 +80,9 @@ class WriteTracker:
         self._to_inspect: dict[str, Collection[str]] = {}
         self._formerly_excluded: dict[str, Collection[str]] = {}
         self._inspections: list[Inspection] = []
+        self._added_again: set[str] = set()
+        """The added directories that have been replicated before, and whose objects may therefore have IDs."""
+        self._ids_read = 0
         self._idle = False
         self._last_record = 0
 
@@ -96,6 +101,8 @@ class WriteTracker:
         boot = ctime_watermark.current_boot().id
         for tracked in self._directories:
             if tracked.directory.name not in replicated:
+                if replicated and ctime_watermark.read(tracked.metadata) is not None:
+                    self._added_again.add(tracked.directory.name)
                 ctime_watermark.advance(tracked.metadata, boot)
                 continue
             if not standby_read_only_mount.is_write_protected(tracked.directory.path):
@@ -112,10 +119,10 @@ class WriteTracker:
     @property
     def examined(self) -> int:
         """The number of inodes and names that the inspection has examined so far."""
-        return sum(inspection.examined for inspection in self._inspections)
+        return self._ids_read + sum(inspection.examined for inspection in self._inspections)
 
     def inspect(self) -> InspectionResult:
-        """Find the changes to the replica that its write-intent log has not seen.
+        """Find the changes to the replica that its write-intent log has not seen, and make its IDs unique.
 
         Call this in a thread, once the replica's read-only mount is in place.
 
@@ -127,6 +134,12 @@ class WriteTracker:
             {tracked.directory.path: tracked.directory.exclude for tracked in directories}
         ):
             raise Refused(writers)
+        result = self._run_inspections()
+        if self._remove_duplicate_ids():  # The records refer to the removed IDs.
+            result = replace(result, records=self._run_inspections().records)
+        return result
+
+    def _run_inspections(self) -> InspectionResult:
         self._inspections = []
         for tracked in self._directories:
             directory, name = tracked.directory, tracked.directory.name
@@ -137,6 +150,22 @@ class WriteTracker:
         records = [record for inspection in self._inspections for record in inspection.run()]
         findings = [inspection.finding for inspection in self._inspections if inspection.finding]
         return InspectionResult(max(findings, key=lambda finding: finding.relevance_sort_key, default=None), records)
+
+    def _remove_duplicate_ids(self) -> bool:
+        if not self._added_again and not any(inspection.may_have_duplicate_ids for inspection in self._inspections):
+            return False
+        directories = [
+            SearchedDirectory(
+                tracked.root,
+                parse_exclusions(tracked.directory.exclude),
+                (lambda _: True) if tracked.directory.name in self._added_again else inspection.is_suspect,
+            )
+            for tracked, inspection in zip(self._directories, self._inspections, strict=True)
+        ]
+        return remove_duplicate_ids(directories, self._on_id_read)
+
+    def _on_id_read(self) -> None:
+        self._ids_read += 1
 
     def _compute_cutoff(self, tracked: _TrackedDirectory) -> Cutoff:
         mark = ctime_watermark.read(tracked.metadata) or Watermark(self._last_record, self._last_record)
@@ -158,7 +187,7 @@ class WriteTracker:
     @property
     def needs_external_change_scan(self) -> bool:
         """Whether the replica has to be inspected before it is used."""
-        return bool(self._to_inspect or self._formerly_excluded)
+        return bool(self._to_inspect or self._formerly_excluded or self._added_again)
 
     def record_read_only_mount_active(self) -> None:
         """Record that the next worker need not scan for outside changes unless the read-only mount disappears."""
