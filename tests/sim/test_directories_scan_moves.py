@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from unittest.mock import Mock, patch
 
 import pytest
 
-from hasys.directories.protocol import resync_journal, resync_next_pass
+from hasys.directories.protocol import resync_journal, resync_moved_objects, resync_next_pass
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.storage_interfaces import ApplyError
 from tests.sim.directories.connections import skip_serialization
 from tests.sim.directories.scripted import ROOT, ScriptedWorld
 from tests.sim.seeds import SEED_MULTIPLIER
@@ -34,6 +36,15 @@ MOVES = {
     "and then its contents": ["rename a/d d", "rename d/e/f f"],
     "through a new directory": ["mkdir n", "rename a/d n/d", "rename n/d/e e"],
 }
+ENDLESS_MOVES = {
+    "bystander": (["rename z/y/x z/y/w"], ["rename z/y/w z/y/x"]),
+    "in place": (["rename a/d/e a/d/c"], ["rename a/d/c a/d/e"]),
+    "across": (["rename a/d z/y/d"], ["rename z/y/d a/d"]),
+    "nested": (["rename a/d/e a/d/c", "rename a b"], ["rename b a", "rename a/d/c a/d/e"]),
+    "file": (["rename a/g a/h"], ["rename a/h a/g"]),
+    "new directories": (["mkdir z/n", "mkdir z/n/m", "rename z/n/m m"], ["remove m", "remove z/n"]),
+}
+"""Two lists of operations, which alternate until the resync ends."""
 
 
 @dataclass(frozen=True)
@@ -116,7 +127,8 @@ class SteppedWorld(ScriptedWorld):
         if resync.is_second_pass:
             while ROOT not in self.sender._filled:
                 assert self.step()
-            self.perform(f"rename {top} a")
+            with patch.object(resync_moved_objects, "MAX_MOVED_OBJECTS", 0):
+                self.perform(f"rename {top} a")
 
     def check(self) -> None:
         """Skip the invariants, which take most of the time. Only the final state matters here."""
@@ -182,10 +194,11 @@ def _survives(resync: Resync, write_back: bool, steps: int, move: str) -> bool:
     return world.ends_identical()
 
 
-@pytest.mark.parametrize("write_back", [False, True])
+@pytest.mark.parametrize(("write_back", "max_moved"), [(False, 100), (True, 100), (False, 1), (True, 0)])
 @pytest.mark.parametrize("name", RESYNCS)
-def test_no_move_hides_an_object(name: str, write_back: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_move_hides_an_object(name: str, write_back: bool, max_moved: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resync_journal, "PINGS_PER_SAVE", 1)
+    monkeypatch.setattr(resync_moved_objects, "MAX_MOVED_OBJECTS", max_moved)
     with skip_serialization():
         world = SteppedWorld(RESYNCS[name], write_back)
         length = next(count for count in range(1, 2000) if not world.step())
@@ -197,6 +210,50 @@ def test_no_move_hides_an_object(name: str, write_back: bool, monkeypatch: pytes
         ]
         assert length > 3
         assert not [case for case in cases if not _survives(RESYNCS[name], write_back, *case)]
+
+
+def _ends_during(world: SteppedWorld, move: str, interval: int, steps: int) -> bool:
+    for step in range(steps):
+        for command in () if step % interval else ENDLESS_MOVES[move][step // interval % 2]:
+            world.perform(command)
+        if not world.step():
+            return True
+    return False
+
+
+@pytest.mark.parametrize(("write_back", "interval"), [(False, 1), (True, 11)])
+@pytest.mark.parametrize("name", RESYNCS)
+def test_resync_ends_although_the_moves_do_not(
+    name: str, write_back: bool, interval: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(resync_journal, "PINGS_PER_SAVE", 1)
+    with skip_serialization():
+        for move in ENDLESS_MOVES:
+            world = SteppedWorld(RESYNCS[name], write_back)
+            assert _ends_during(world, move, interval, 500), move
+            assert world.ends_identical(), move
+
+
+def test_next_pass_finds_an_object_that_has_returned_to_an_earlier_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resync_moved_objects, "MAX_MOVED_OBJECTS", 0)
+    world = SteppedWorld(Resync(), write_back=False)
+    while ROOT not in world.sender._filled:
+        assert world.step()
+    for command in ("rename a/d/e/f f", "rename f a/f", "rename a/f g", "rename g f"):
+        world.perform(command)
+    assert world.ends_identical()
+
+
+@pytest.mark.parametrize("error", [ApplyError("too many open files"), OSError()])
+@pytest.mark.parametrize("name", ["outdated", "recovery"])
+def test_failed_lookup_loses_neither_the_change_nor_the_moved_object(name: str, error: Exception) -> None:
+    world = SteppedWorld(RESYNCS[name], write_back=False)
+    while world.step() and world.sender and ROOT not in world.sender._filled:
+        pass
+    scan = world.sender or world.primary.peers["n2"].async_sender._recovery
+    with patch.object(scan, "_objects", Mock(**{"location.side_effect": error, "entry.side_effect": error})):
+        world.perform("rename a/d/e e")
+    assert world.ends_identical()
 
 
 def test_file_is_searched_for_if_its_new_link_was_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -32,6 +32,7 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.page_digest_diff import BlockFilter
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.storage_interfaces import ApplyError
 from hasys.directories.protocol.wire import pack
 from hasys.model.coded_messages import msg
 
@@ -137,7 +138,10 @@ class AsyncSender:
         if self._dirty is not None:
             self._dirty.on_change(change)
             if self._recovery is not None:
-                self._recovery.on_change(change)
+                try:
+                    self._recovery.on_change(change)
+                except (ApplyError, OSError):  # The other replicas must still get the change.
+                    self._drop_dirty_set()
 
     def record_write(self, id: ObjectId, offset: int, size: int) -> None:
         """Add a write from the native fast path to the dirty set."""

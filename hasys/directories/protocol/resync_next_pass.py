@@ -42,7 +42,9 @@ class NextPass:
         needs_search = False
         for record in list(self.records) if self.moved else ():
             latest = self.moved.get(record.id, record)
-            self.add(replace(latest, first_extent=record.first_extent, extent_count=record.extent_count))
+            current = replace(latest, first_extent=record.first_extent, extent_count=record.extent_count)
+            self.records.pop(current, None)  # A plan uses the last name, and the object may have had this one before.
+            self.add(current)
             needs_search |= not self.moved.keys().isdisjoint(latest.ancestors)
         return needs_search
 

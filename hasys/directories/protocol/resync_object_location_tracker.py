@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from collections.abc import Set as AbstractSet
+from contextlib import ExitStack, contextmanager
 
 from hasys.directories.protocol.changes import ROOT, ObjectId
+from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, ObjectStore
 
@@ -37,6 +39,20 @@ class ObjectLocations:
             return False
         self._send(Located(entry.id, parent, entry.name))  # always sent: an earlier attempt may have failed there
         return True
+
+    @contextmanager
+    def path_to(self, directory: ObjectId, is_needed: Callable[[ObjectId], bool]) -> Iterator[tuple[ObjectId, ...]]:
+        """Locate the directories from the root to this one for a moment, and yield them. Raises :class:`ApplyError`.
+
+        ``is_needed`` selects those that the other replica must not forget afterwards.
+        """
+        chain, _ = ancestor_locations(self._objects, directory, ())
+        with ExitStack() as located:
+            for id, location in chain:
+                self._objects.locate(id, location.parent, location.name)
+                located.callback(self._objects.forget if is_needed(id) else self.release, id)
+                self._send(Located(id, location.parent, location.name))
+            yield tuple(id for id, _ in chain)
 
     def pin_hard_linked_file(self, parent: ObjectId, entry: DirEntry) -> None:
         """Keep a hard-linked file addressable by ID until the resync ends, so that its other names become links."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from stat import S_ISDIR
@@ -170,19 +170,22 @@ class EntryChunk:
             size = sum([entry.size for entry in entries]) - sum([entry.size for entry in remaining])
             counters.count_files_found_and_done(size, len(entries) - len(remaining))
 
-    def unlogged_records(self, max_id: ObjectId, work: Mapping[ObjectId, ObjectWork]) -> list[IntentRecord]:
+    def unlogged_records(
+        self, max_id: ObjectId, work: Mapping[ObjectId, ObjectWork], moved: Container[ObjectId] = ()
+    ) -> list[IntentRecord]:
         """Return the write-intent records that the other replica must log before the resync changes these entries.
 
         They cover the entries that differ, are not logged yet, and have an ID that is not above ``max_id``. A missing
-        file always needs one: it is created empty, and its other records may cover only some of its extents.
+        file always needs one: it is created empty, and its other records may cover only some of its extents. So does
+        an object that has ``moved``, because its work may not come from a record.
         """
         return [
             IntentRecord(
                 entry.id, self.directory.ancestors, 0, 0 if S_ISDIR(entry.mode) else ALL_EXTENTS, name=entry.name
             )
             for entry in self.entries
-            if entry.name in self.missing or entry.name in self.different
-            if entry.id <= max_id and (entry.id not in work or entry.name in self.missing)
+            if entry.name in self.missing or entry.name in self.different or entry.id in moved
+            if entry.id <= max_id and (entry.id not in work or entry.name in self.missing or entry.id in moved)
         ]
 
 

@@ -22,6 +22,7 @@ from hasys.directories.protocol.changes import (
     Attributes,
     AttributesChanged,
     Change,
+    Created,
     Linked,
     ObjectId,
     Removed,
@@ -46,6 +47,7 @@ from hasys.directories.protocol.messages import (
     chunk_records,
 )
 from hasys.directories.protocol.read_ahead import PendingRead, ReadAhead
+from hasys.directories.protocol.resync_moved_objects import MovedObjects
 from hasys.directories.protocol.resync_next_pass import NextPass, RecentLinks
 from hasys.directories.protocol.resync_object_location_tracker import ObjectLocations
 from hasys.directories.protocol.resync_queue import (
@@ -130,7 +132,7 @@ class ResyncSender:
         self._send = send
         self._locations = ObjectLocations(objects, send, located)
         self._common = common
-        self._max_id = max_id
+        self._max_id = self._newest_id = self._newest_id_before_pass = max_id
         self._foreign = foreign
         self._first_pass = True
         self._step = ListingStep.CLEAR
@@ -142,6 +144,7 @@ class ResyncSender:
         self.plan = ResyncPlan()
         self._next = NextPass()
         self._links = RecentLinks()
+        self._moved = MovedObjects(objects)
         options = options or ResyncOptions()
         self._changes = options.changes
         self._is_journaled = options.is_journaled
@@ -155,6 +158,7 @@ class ResyncSender:
         """The directories that have unread names or unfinished work."""
         self._deleted: OrderedDict[ObjectId, None] = OrderedDict()
         """The objects that the application has deleted recently."""
+        self._cleared: set[ObjectId] = set()
         self._filled: set[ObjectId] = set()
         self._chunks: deque[tuple[EntryChunk, PendingRead]] = deque()
         """The chunks that the other replica has replied to, or that need no reply, with the read of their files."""
@@ -179,6 +183,8 @@ class ResyncSender:
         if self._common is not None:
             self._send_intent_records(records)
         self.plan = ResyncPlan(records, not_found)
+        self._moved.clear()
+        self._newest_id_before_pass = self._newest_id
         self._is_scan_incomplete = False
         self._step = ListingStep.CLEAR
         self._queue_root_scan()
@@ -230,12 +236,15 @@ class ResyncSender:
             return 1
         if self._reader or self._chunks or self._pending_listings or self._blocks:
             return int(has_started)
+        if self._moved.unvisited:
+            return self._visit_moved_objects()
         return self._advance_pass()
 
     def _advance_pass(self) -> int | None:
         """Start the next phase or the next pass. Return None if no work is left."""
         if self._step == ListingStep.CLEAR:
-            self._step = ListingStep.FILL
+            self._step, self._cleared = ListingStep.FILL, set()
+            self._moved.start_phase()
             self._queue_root_scan()
             return 1
         if self._pass_failed:
@@ -266,7 +275,8 @@ class ResyncSender:
         then comes first.
         """
         deferred, self._deferred_links = self._deferred_links, []
-        missing = Counter(entry.id for _, entry in deferred)
+        # A directory that has moved may have been listed twice.
+        missing = Counter(id for id, _, _ in {(entry.id, directory.id, entry.name) for directory, entry in deferred})
         for directory, entry in deferred:
             has_seen_all = self._full_scan and not self._is_scan_incomplete and entry.id not in self._next.moved
             if len(self._locations.hard_links.get(entry.id, ())) + missing[entry.id] < entry.links and not has_seen_all:
@@ -308,7 +318,7 @@ class ResyncSender:
         for id in [*self._locations.hard_links, *self._pinned, *self._blocks.close(), *self._active]:
             if id != ROOT:
                 self._objects.forget(id)
-        for held in (self._locations.hard_links, self._pinned, self._active, self._reader, self._chunks):
+        for held in (self._locations.hard_links, self._pinned, self._active, self._reader, self._chunks, self._moved):
             held.clear()
 
     # ---- directories ----
@@ -408,7 +418,7 @@ class ResyncSender:
     def _prepare_chunk(self, chunk: EntryChunk) -> None:
         """Have the other replica log everything that a chunk may change."""
         if self._common is not None and self._step == ListingStep.FILL:
-            self._send_intent_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
+            self._send_intent_records(chunk.unlogged_records(self._common.max_id, self.plan.work, self._moved))
 
     def _finish_directory(self, directory: DirectoryScan) -> None:
         """Complete a directory if none of its entries has work left."""
@@ -421,11 +431,18 @@ class ResyncSender:
             self.plan.work.pop(id, None)
             if directory.compared:
                 self._restore_mtime(id)
+        else:
+            self._cleared.add(id)
         (self._pinned.add if directory.has_deferred_links else self._locations.release)(id)
 
     def _process_entry(self, chunk: EntryChunk, entry: DirEntry, missing: bool, different: bool) -> int:
         """Process one entry. Return the number of bytes sent, 1 for work without data, or 0 if there was no work."""
         directory = chunk.directory
+        if entry.id in self._moved and self._step == ListingStep.FILL:
+            is_outdated = not self._still_has_name(directory, entry)
+            (self._moved.missing.add if missing and is_outdated else self._moved.missing.discard)(entry.id)
+            if is_outdated:
+                return 0
         if S_ISDIR(entry.mode):
             if self._step == ListingStep.CLEAR:
                 return 0 if missing else self._queue_subdirectory(directory, entry)
@@ -461,12 +478,87 @@ class ResyncSender:
         )
         return 1
 
+    def _still_has_name(self, directory: DirectoryScan, entry: DirEntry) -> bool:
+        with suppress(ApplyError):  # the application has removed the directory
+            return getattr(self._objects.entry(directory.id, entry.name), "id", b"") == entry.id
+        return False
+
+    # ---- moved objects
+
+    def _visit_moved_objects(self) -> int:
+        """Do what this phase has missed of some renamed objects. Return the number of bytes sent, at least 1."""
+        sent, unvisited = 1, self._moved.unvisited
+        for id in [unvisited.pop() for _ in unvisited[-FILES_PER_STEP:]]:
+            try:
+                location = self._objects.location(id) if id in self._moved else None
+                if location is not None:
+                    with self._locations.path_to(location.parent, self.needs_object_addressable) as path:
+                        parent = DirectoryScan(location.parent, path, False, False, DigestDepth.NONE)
+                        for entry in self._objects.entries(parent.id, [location.name]):
+                            sent += self._visit_moved_object(parent, entry)
+            except (ApplyError, OSError):
+                self._search_in_next_pass(id)
+            if self._step == ListingStep.FILL:
+                self._moved.release(id)
+        return sent
+
+    def _visit_moved_object(self, parent: DirectoryScan, entry: DirEntry) -> int:
+        """Visit an object without a listing. If the other replica lacks it, the failure leads to another pass."""
+        id, is_directory = entry.id, S_ISDIR(entry.mode)
+        if self._step == ListingStep.CLEAR:
+            return self._queue_subdirectory(parent, entry) if is_directory and id not in self._cleared else 0
+        if not is_directory and id not in self.plan.work:
+            return 0
+        if not is_directory and entry.links > 1:
+            self._next.add(intent_cache.build_record(self._objects, id, 0, ALL_EXTENTS))
+            return 0
+        self._prepare_chunk(EntryChunk(parent, [entry]))
+        if missing := id in self._moved.missing:
+            self._add_work(id, is_whole=True)
+        if missing or is_directory:
+            self._send_object_metadata(parent, entry, missing)
+        if missing:
+            self._restore_mtime(parent.id)
+        if not is_directory:
+            return self._resync_non_directory(parent, entry, missing=False, different=True)
+        return self._queue_subdirectory(parent, entry) if missing or id not in self._filled else 0
+
+    def _follow_in_this_pass(self, id: ObjectId, source: ObjectId, destination: ObjectId, name: bytes) -> bool:
+        """Give a renamed object the work that its former place implies. Return False if too many have moved."""
+        if id > self._newest_id_before_pass:
+            return True  # Anything older that it contains has been moved there, and is followed by itself.
+        if id in self._moved or id in self._moved.released:
+            return True
+        is_directory, is_pending = self._is_directory(destination, name), source not in self._filled
+        is_new = is_pending and self._is_created_after_checkpoint(id)
+        is_whole = self._is_in_current_tree(source) or (is_new and (self._common is None or not is_directory))
+        is_on_path = id in self.plan.work or id in self.plan.children
+        is_listed = is_pending and (self._has_work_for_object(source) or (self._full_scan and is_directory))
+        if not (is_new or is_whole or is_on_path or is_listed):
+            return True
+        if not self._moved.hold(id, destination, name):
+            return False
+        if (is_new or is_whole or not is_directory) and id not in self._filled:
+            self._add_work(id, is_whole)
+        return True
+
+    def _add_work(self, id: ObjectId, is_whole: bool) -> None:
+        work = self.plan.work.setdefault(id, ObjectWork())
+        if is_whole:
+            work.recursive, work.extents = True, [(0, ALL_EXTENTS)]
+            self._distrust(id)
+
+    def _search_in_next_pass(self, id: ObjectId) -> None:
+        """Compare all of an object whose location could not be read."""
+        self._next.add(IntentRecord(id, extent_count=ALL_EXTENTS))
+        self._full_scan_next = self._is_scan_incomplete = True
+
     # ---- files ----
 
     def _resync_non_directory(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
         """Resync an entry that is not a directory. The result is that of :meth:`_process_entry`."""
         may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._next.moved)
-        if may_have_moved and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
+        if may_have_moved and not self._still_has_name(directory, entry):
             return 0  # it was renamed, and is handled under its new name
         work = self.plan.work.pop(entry.id, None)
         if directory.depth == DigestDepth.DATA and not missing and not different and entry.size <= SMALL_FILE_BYTES:
@@ -598,7 +690,16 @@ class ResyncSender:
     def on_change(self, change: Change) -> None:
         """Take account of a concurrent change other than a write."""
         self._read_ahead.snapshots.on_change(change)
-        if type(change) is Renamed:
+        try:
+            self._follow_names(change)
+        except (ApplyError, OSError):  # The change has been made, so it must still reach the replicas.
+            for id in filter(None, (change.id, change.replaced if type(change) is Renamed else b"")):
+                self._search_in_next_pass(id)
+
+    def _follow_names(self, change: Change) -> None:
+        if type(change) is Created:
+            self._newest_id = max(self._newest_id, change.id)
+        elif type(change) is Renamed:
             self.on_rename(change)
             if not change.exchange:
                 self._on_name_lost(change.replaced, change.to)
@@ -610,6 +711,7 @@ class ResyncSender:
             self._on_new_name(IntentRecord(change.id, ancestors, hard_linked=True, name=change.name))
         lost_name = change.id if type(change) is Removed else change.replaced if type(change) is Renamed else b""
         if lost_name and self._objects.is_deleted(lost_name):
+            self._moved.release(lost_name)
             self._deleted[lost_name] = None
             if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
                 self._deleted.popitem(last=False)
@@ -620,16 +722,19 @@ class ResyncSender:
         for id, source, destination, name in [(change.id, change.parent, change.to, change.new), *exchanged]:
             latest = intent_cache.build_record(self._objects, id)
             self._on_new_name(latest)
+            may_hold_old_data = id <= self._max_id or self._is_directory(destination, name)
+            if not latest.hard_linked and self._follow_in_this_pass(id, source, destination, name):
+                if may_hold_old_data and self._is_in_next_tree(source):
+                    self._next.add(replace(latest, extent_count=ALL_EXTENTS))
+                continue
             self._full_scan_next |= id in self.plan.children
             escapes_scan = self._is_unsearched(id, source) and self._is_directory(destination, name)
             self._is_scan_incomplete |= escapes_scan
-            # Repeating the full scan instead might never end if the application keeps renaming directories.
-            if escapes_scan or (
-                self._is_in_pending_tree(source) and (id <= self._max_id or self._is_directory(destination, name))
-            ):
+            if escapes_scan or (may_hold_old_data and self._is_in_pending_tree(source)):
                 self._next.add(replace(latest, extent_count=ALL_EXTENTS))
             else:
-                self._reschedule_moved_object(latest, source, self._is_listing_pending(destination))
+                will_be_listed = destination <= self._newest_id_before_pass and self._is_listing_pending(destination)
+                self._reschedule_moved_object(latest, source, will_be_listed)
 
     def _on_new_name(self, latest: IntentRecord) -> None:
         has_work = latest.id in self.plan.work
@@ -674,12 +779,18 @@ class ResyncSender:
 
     def _is_in_pending_tree(self, directory: ObjectId) -> bool:
         """Return whether a directory's entries wait for the comparison of a whole subtree, in this pass or the next."""
+        return self._is_in_next_tree(directory) or self._is_in_current_tree(directory)
+
+    def _path_to(self, directory: ObjectId) -> tuple[ObjectId, ...]:
+        return ROOT, *intent_cache.build_record(self._objects, directory).ancestors, directory
+
+    def _is_in_next_tree(self, directory: ObjectId) -> bool:
+        return bool(self._next.trees) and not self._next.trees.isdisjoint(self._path_to(directory))
+
+    def _is_in_current_tree(self, directory: ObjectId) -> bool:
         if self._first_pass and self._common is None:
             return False  # Every object has work of its own.
-        path = (ROOT, *intent_cache.build_record(self._objects, directory).ancestors, directory)
-        if not self._next.trees.isdisjoint(path):
-            return True
-        pending = (self._active.get(id) or self.plan.work.get(id) for id in path)
+        pending = (self._active.get(id) or self.plan.work.get(id) for id in self._path_to(directory))
         return directory not in self._filled and any(item is not None and item.recursive for item in pending)
 
     def _is_listing_pending(self, id: ObjectId) -> bool:
