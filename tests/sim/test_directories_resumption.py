@@ -168,7 +168,18 @@ def test_replicas_converge_in_random_histories(write_back: bool, monkeypatch: py
     assert skips.call_count > 5
 
 
-def test_random_histories_detect_marks_that_precede_their_data(monkeypatch: pytest.MonkeyPatch) -> None:
+def _survives_power_loss(seed: int) -> bool:
+    world = _sync_most()
+    world.rng.seed(seed)  # It decides which unsynced writes are lost.
+    world.nodes["n2"].crash()
+    try:
+        return _finish(world)
+    except Violation:
+        return False
+
+
+def test_marks_never_precede_their_data(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert all(map(_survives_power_loss, range(4)))
     sync = FakeObjectStore.sync
 
     def skip_for_journal(objects: FakeObjectStore, on_done: Callable[[str], None]) -> None:
@@ -176,5 +187,4 @@ def test_random_histories_detect_marks_that_precede_their_data(monkeypatch: pyte
         return on_done("") if isinstance(owner, ResyncJournal) else sync(objects, on_done)
 
     monkeypatch.setattr(FakeObjectStore, "sync", skip_for_journal)
-    with pytest.raises(Violation):
-        list(map(partial(_run_history, write_back=False), range(60)))
+    assert not all(map(_survives_power_loss, range(4)))

@@ -194,7 +194,9 @@ def _survives(resync: Resync, write_back: bool, steps: int, move: str) -> bool:
     return world.ends_identical()
 
 
-@pytest.mark.parametrize(("write_back", "max_moved"), [(False, 100), (True, 100), (False, 1), (True, 0)])
+@pytest.mark.parametrize(
+    ("write_back", "max_moved"), [(False, 100), (True, 100), (True, 0), pytest.param(False, 1, marks=pytest.mark.deep)]
+)
 @pytest.mark.parametrize("name", RESYNCS)
 def test_no_move_hides_an_object(name: str, write_back: bool, max_moved: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resync_journal, "PINGS_PER_SAVE", 1)
