@@ -22,7 +22,7 @@ def test_quarantined_objects_return_beside_their_replacements(tmp_path: Path, be
             (n1.path / name).mkdir(parents=True)
         files = "books/ledger", "books/2026/large", "books/linked"
         for name in files:
-            (n1.path / name).write_bytes(b"old" * (100_000 if "large" in name else 1))
+            (n1.path / name).write_bytes(b"old" * (1 if "linked" in name else 100_000))
         os.link(n1.path / "books/linked", n1.path / "books/2026/link")
         env.start()
         env.wait_in_sync(n1, n2)
@@ -30,7 +30,7 @@ def test_quarantined_objects_return_beside_their_replacements(tmp_path: Path, be
         standby_read_only_mount.unmount(str(n2.path))
         kept = (n2.path / "books").rename(n2.path / ".hasys/kept-earlier")
         for name in files:
-            (n1.path / name).write_bytes(b"new")
+            (n1.path / name).write_bytes(b"new" * 100_000)
         n2.start()
         before = env.assert_identical()
         for node in env.nodes:
@@ -51,7 +51,7 @@ def test_quarantined_objects_return_beside_their_replacements(tmp_path: Path, be
             for file in node.path.glob(".hasys/kept-*/**/*")
             if file.is_file()
         ]
-        assert [(n1.path / name).read_bytes() for name in files] == [b"new"] * 3
+        assert [(n1.path / name).read_bytes() for name in files] == [b"new" * 100_000] * 3
         if becomes_primary:
             assert {"books/ledger.old", "restored/books/2026/large", "restored/copy/ledger"} <= after.keys()
             assert (n1.path / "restored/books/linked").samefile(n1.path / "restored/books/2026/link")
