@@ -6,7 +6,7 @@ import heapq
 import os
 import stat as modes
 import time
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -28,6 +28,9 @@ MAX_RUNNING_READS = 8
 """Enough to keep a disk busy, and few enough to leave most threads to the application's reads."""
 _NAMES_PER_SORT = 2048
 """A sort holds the interpreter lock, which the event loop needs too. This many names take less than a millisecond."""
+CACHED_SECONDS = 10.0
+"""How long the entries that a thread has read are assumed to stay in the cache."""
+_MAX_REMEMBERED_READS = 4096
 
 
 class BackgroundReads:
@@ -39,6 +42,8 @@ class BackgroundReads:
         self._waiting: deque[tuple[ObjectId, Read, Callback]] = deque()
         self._running = 0
         self._is_starting = False
+        self._read_at: OrderedDict[int, float] = OrderedDict()
+        """When the latest reads of entries ended, by the hash of their arguments."""
 
     def start(self, id: ObjectId, read: Read, on_done: Callback) -> None:
         """Call ``read`` in a thread with a descriptor of the object, if it is still located then."""
@@ -62,6 +67,21 @@ class BackgroundReads:
         self._running -= 1
         self._start_waiting_reads()
         on_done()
+
+    def load_entries(self, directory: ObjectId, names: Sequence[bytes], with_data: bool, on_done: Callback) -> None:
+        """Read entries ahead, unless that has just been done. Both phases of a resync ask for the same ones."""
+        key = hash((directory, with_data, *names))
+        if key in self._read_at and time.monotonic() - self._read_at.pop(key) < CACHED_SECONDS:
+            return on_done()
+
+        def on_read() -> None:
+            if directory in self._tree.ids:
+                self._read_at[key] = time.monotonic()
+            if len(self._read_at) > _MAX_REMEMBERED_READS:
+                self._read_at.popitem(last=False)
+            on_done()
+
+        return self.start(directory, partial(read_entries, names, with_data), on_read)
 
     def list_names(self, id: ObjectId, directories_only: bool, on_done: Callable[[list[bytes] | None], None]) -> None:
         """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.list_ahead`."""

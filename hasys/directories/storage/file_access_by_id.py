@@ -48,7 +48,7 @@ from hasys.directories.protocol.storage_interfaces import (
     NoSpaceError,
     ObjectState,
 )
-from hasys.directories.storage.background_reads import BackgroundReads, read_data, read_entries, read_layout
+from hasys.directories.storage.background_reads import BackgroundReads, read_data, read_layout
 from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
 from hasys.directories.storage.excluded_files import ExcludedFileBackup, contains_excluded
 from hasys.directories.storage.resync_backups import StagingDirectory
@@ -248,7 +248,7 @@ class DiskStore:
     def read_entries_ahead(
         self, directory: ObjectId, names: Sequence[bytes], with_data: bool, on_done: Callable[[], None]
     ) -> None:
-        self._reads.start(directory, partial(read_entries, names, with_data), on_done)
+        self._reads.load_entries(directory, names, with_data, on_done)
 
     def list_ahead(
         self, directory: ObjectId, directories_only: bool, on_done: Callable[[list[bytes] | None], None]
