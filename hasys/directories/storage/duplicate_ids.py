@@ -27,6 +27,7 @@ from hasys.model.directory_exclusions import EXCLUDED, Excluded, Exclusion, chil
 
 _NO_ID = bytes(len(ROOT) + 8)
 """Valid on no inode. It has the size of a stored ID, so that it needs no free space."""
+_DAMAGE_ERRNOS = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
 _PACKED_OWNER = struct.Struct(f"{len(ROOT)}sQQ")
 
 
@@ -113,7 +114,12 @@ def _visit_owners(directories: Sequence[SearchedDirectory], on_progress: Callabl
                 inner = child_exclusion(exclusion, entry.name, is_directory)
                 if inner is EXCLUDED or entry.name in reserved:
                     continue
-                id = read_id(entry.path, entry.inode(), replica_birth_time)
+                try:
+                    id = read_id(entry.path, entry.inode(), replica_birth_time)
+                except OSError as error:
+                    if error.errno not in _DAMAGE_ERRNOS:
+                        raise
+                    continue  # No resync can read its ID either, and the other files should stay available.
                 with lock:
                     on_progress()
                     if id:
