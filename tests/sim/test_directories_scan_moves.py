@@ -276,3 +276,20 @@ def test_moves_of_objects_without_work_take_no_memory() -> None:
     assert not any(vars(world.sender._next).values())
     assert not world.sender._links._records
     assert world.ends_identical()
+
+
+@pytest.mark.parametrize("write_back", [False, True])
+def test_copy_that_a_failed_rename_has_left_behind_is_not_taken_for_current(write_back: bool) -> None:
+    world = SteppedWorld(Resync(is_blank=True, missed=("mkdir z/y/x/w", "mkdir z/y/x/w/v")), write_back)
+    while world.object_id("a") not in world.sender._filled or world.read_text("a/g", "n2") != "new!" * 4:
+        assert world.step()
+    world.perform("rename a/g z/y/x/w/v/g")
+    while world.read_text("z/y/x/w/v/g", "n2") != "new!" * 4:
+        assert world.step()
+        world.run(0.05)
+    assert world.read_text("a/g", "n2")
+    world.perform("write z/y/x/w/v/g last")
+    world.perform("rename z/y/x/w/v/g a/g")
+    world.primary.stream.forget(world.object_id("a/g"))
+    world.run(0.05)
+    assert world.ends_identical()

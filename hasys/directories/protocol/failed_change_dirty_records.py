@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from hasys.directories.protocol.changes import (
     Allocated,
     AttributesChanged,
@@ -27,7 +29,7 @@ def affected_records(change: Change) -> tuple[IntentRecord, ...]:
         case Linked(id, parent):
             return IntentRecord(parent), IntentRecord(id)
         case Renamed(parent, _, to, _, id):
-            return IntentRecord(parent), IntentRecord(to), IntentRecord(id)
+            return tuple(map(IntentRecord, (parent, to, id, change.replaced) if change.exchange else (parent, to, id)))
         case Written(id, offset, data):
             return (extent_record(id, offset, offset + len(data)),)
         case Allocated(id, _, offset):
@@ -36,6 +38,17 @@ def affected_records(change: Change) -> tuple[IntentRecord, ...]:
             return (IntentRecord(id) if attributes.size is None else extent_record(id, attributes.size, ALL_EXTENTS),)
         case XattrChanged(id):
             return (IntentRecord(id),)
+
+
+def widen_failed_rename(records: Sequence[IntentRecord]) -> Sequence[IntentRecord]:
+    """If these are the :func:`affected_records` of a rename, make them cover all of the renamed objects.
+
+    Such an object stays at its old place, and a resync may create it again at the new one. After another failed
+    rename, the replica may keep the first copy, which has missed the changes in between.
+    """
+    if any(record.extent_count for record in records):
+        return records
+    return (*records[:2], *(IntentRecord(record.id, extent_count=ALL_EXTENTS) for record in records[2:]))
 
 
 def extent_record(id: ObjectId, start: int, end: int) -> IntentRecord:

@@ -32,7 +32,7 @@ from hasys.directories.protocol.changes import (
 from hasys.directories.protocol.directory_reader import DirectoryReader
 from hasys.directories.protocol.entry_filter import MIN_FILTERED_NAMES, EntryFilter
 from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
-from hasys.directories.protocol.failed_change_dirty_records import affected_records
+from hasys.directories.protocol.failed_change_dirty_records import affected_records, widen_failed_rename
 from hasys.directories.protocol.messages import (
     EntriesReply,
     Listing,
@@ -551,7 +551,7 @@ class ResyncSender:
     def _search_in_next_pass(self, id: ObjectId) -> None:
         """Compare all of an object whose location could not be read."""
         self._next.add(IntentRecord(id, extent_count=ALL_EXTENTS))
-        self._full_scan_next = self._is_scan_incomplete = True
+        self._full_scan_next = self._is_scan_incomplete = self._pass_failed = True
 
     # ---- files ----
 
@@ -663,7 +663,7 @@ class ResyncSender:
         self.last_error, self._pass_failed = "" if reason == BACKED_UP_REASON else reason, True
         self._since_failure = 0.0
         is_extensive = any(record.extent_count >= ALL_EXTENTS and not record.first_extent for record in records)
-        for record in records:
+        for record in widen_failed_rename(records):
             if record.id in self._deleted:
                 continue  # Its removal is in the stream, and a search of the whole tree would not find it.
             if is_extensive:
