@@ -293,3 +293,17 @@ def test_copy_that_a_failed_rename_has_left_behind_is_not_taken_for_current(writ
     world.primary.stream.forget(world.object_id("a/g"))
     world.run(0.05)
     assert world.ends_identical()
+
+
+def test_first_batch_does_not_use_a_copy_that_a_failed_rename_has_left_behind() -> None:
+    world = SteppedWorld(Resync(is_blank=True, is_remote=True, missed=("mkdir z/y/x/w", "mkdir z/y/x/w/v")), False)
+    while world.object_id("a") not in world.sender._filled:
+        assert world.step()
+    world.perform("rename a z/y/x/w/v/a")
+    world.primary.stream.forget(world.object_id("z/y/x/w/v/a"))
+    while not world.read_text("z/y/x/w/v/a/g", "n2"):
+        assert world.step()
+    world.perform("create z/y/x/w/v/a/later")
+    assert not all(world.step() for _ in range(2000))
+    world.perform("rename z/y/x/w/v/a a")
+    assert world.ends_identical()

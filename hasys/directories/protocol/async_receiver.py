@@ -75,6 +75,11 @@ class AsyncReceiver:
         ``resync`` is given if this batch completes a resync, and so produces the first consistent state of the replica.
         """
         self.spooling, self._resync = True, resync or self._resync
+        if resync is not None:
+            # Every object is in its place. The batch could take a staged, outdated copy of one for the object itself.
+            with suppress(ApplyError):  # This is repeated after the batch, which reports the error.
+                if backups := resync.finish_and_empty_staging(self._replica.metadata_store.metadata.line):
+                    self._on_backup(backups)
         if name != self._batch_name:
             self._batch_name, self._message_count = name, 0
             self._spool.clear()
