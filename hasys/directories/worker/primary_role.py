@@ -40,6 +40,8 @@ OUTDATED_SECONDS = 600.0
 TICK_SECONDS = 0.25
 APP_TIME_FACTOR = 2
 """A busy application gets this many times as much of the worker's time as resyncs do."""
+IDLE_STEPS_SECONDS = 0.001
+"""While the application changes nothing, steps follow each other for this long, so that their messages share a send."""
 MIN_REDIAL_SECONDS, MAX_REDIAL_SECONDS = 0.01, 2.0
 REDIAL_GROWTH = 1.3
 """The delay grows slowly, because after a switchover all writes wait for the previous primary's next worker."""
@@ -379,7 +381,7 @@ class PrimaryRole:
         self._loop.call_later(TICK_SECONDS, self._tick)
 
     def _run_background_step(self) -> None:
-        """Do one step of each resync per event loop iteration, so that the application's requests wait only briefly.
+        """Advance each resync a little per event loop iteration, so that the application's requests wait only briefly.
 
         While the application is writing, it gets more of the time than the resyncs.
         """
@@ -392,6 +394,8 @@ class PrimaryRole:
         if self._primary.run_background_step(under_load=not idle):
             self._work_scheduled = True
             if idle:
+                while time.monotonic() - started < IDLE_STEPS_SECONDS and self._primary.run_background_step():
+                    pass
                 self._loop.call_soon(self._run_scheduled_background_step)
             else:
                 self._loop.call_later(
