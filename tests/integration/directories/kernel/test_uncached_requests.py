@@ -13,17 +13,9 @@ from hasys.directories.fs.allocation import MIN_STEP_BYTES
 from hasys.directories.fs.syscalls import allocate
 from tests.support.directories.environment import NEVER_DROPPED, TIMEOUT_SECONDS, create_environment, wait_until
 from tests.support.directories.slow_disk import SlowPrimary, slow_primary
-from tests.support.directories.worker_overrides import override_prefix
+from tests.support.directories.worker_overrides import WITHOUT_TIMERS
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
-
-_WITHOUT_TIMERS = override_prefix(
-    {
-        "fs.request_prefetcher.MAX_PREFETCH_SECONDS": "3600.0",
-        "protocol.checkpoints.CheckpointManager.start_next_interval_if_due": "lambda *_: False",
-    }
-)
-"""An overdue request blocks the event loop on purpose. A checkpoint reads the disk, and keeps blocks in the cache."""
 
 
 def _bytes_read(task: str) -> int:
@@ -41,7 +33,7 @@ def test_only_threads_read_the_disk(
     monkeypatch.setenv("HASYS_FASTPATH", fastpath)
     with slow_primary(tmp_path, write_back=write_back) as rig:
         node = rig.env.nodes[0]
-        root, node.command_prefix = node.path, _WITHOUT_TIMERS
+        root, node.command_prefix = node.path, WITHOUT_TIMERS
         for name in "abcdef":
             (root / name).mkdir()
             (root / name / "file").write_bytes(b"x" * 100)
@@ -75,7 +67,7 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
     monkeypatch.setenv("HASYS_FASTPATH", fastpath)
     with slow_primary(tmp_path) as rig, ThreadPoolExecutor() as clients:
         node = rig.env.nodes[0]
-        node.command_prefix = _WITHOUT_TIMERS
+        node.command_prefix = WITHOUT_TIMERS
         (node.path / "deep").mkdir()
         (node.path / "link").touch()
         os.link(node.path / "link", node.path / "deep/other")
@@ -107,7 +99,7 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
 def test_lookup_overtakes_an_uncached_one_in_the_same_directory(tmp_path: Path) -> None:
     with slow_primary(tmp_path, count=1) as rig, ThreadPoolExecutor() as clients:
         (node,) = rig.env.nodes
-        node.command_prefix = _WITHOUT_TIMERS
+        node.command_prefix = WITHOUT_TIMERS
         (node.path / "flat").mkdir()
         (node.path / "flat/cached").write_text("abc")
         rig.env.start()
