@@ -31,6 +31,16 @@ def preparation(mode: int, offset: int, length: int) -> prefetch.Read:
     return partial(freed_ranges.prepare if mode & _PUNCH_HOLE else prefetch.read_extents, offset, length)
 
 
+def _is_valid_size(fd: int, size: int) -> bool:
+    """Return whether the file system allows a file of this size."""
+    try:
+        os.lseek(fd, size, os.SEEK_SET)
+    except OSError:
+        return False
+    os.lseek(fd, 0, os.SEEK_SET)
+    return True
+
+
 class Allocation:
     """A reservation of space, a hole or a zeroed range that is in progress."""
 
@@ -75,8 +85,8 @@ class Allocation:
         stat, space = os.fstat(fd), os.fstatvfs(fd)
         if self._mode & _PUNCH_HOLE:
             return bool(self._offset >= stat.st_size)
-        if self._mode & _ZERO_RANGE:
-            remaining = self._end - max(self._offset, stat.st_size)
+        if self._mode & _ZERO_RANGE and self._offset < stat.st_size:
+            return not _is_valid_size(fd, self._end)  # An invalid range must be refused before any data is erased.
         # Some file systems refuse a range that cannot fit, whereas steps would fill the disk first.
         return remaining > space.f_bavail * space.f_frsize
 

@@ -23,6 +23,8 @@ from hasys.model.directory_exclusions import EXCLUDED, Excluded
 
 ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 """The changes that a request has made, and the reply for the kernel once every required replica has them."""
+_INVALID_RANGE_ERRNOS = (errno.EFBIG, errno.EOPNOTSUPP)
+"""The errors that fallocate(2) reports before it changes any data."""
 
 
 class NullReplicator:
@@ -167,7 +169,8 @@ class RequestContext:
         try:
             changes, payload = with_reclaimed_space(apply)
         except OSError as error:
-            self.refuse(unique, error, replicator, node, *extent)
+            offset, length = extent
+            self.refuse(unique, error, replicator, node, offset, 0 if error.errno in _INVALID_RANGE_ERRNOS else length)
         else:
             is_early = self.connection.replies_early and next_step is None
             after_change = replicator.after_change_early if is_early else replicator.after_change
