@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import nullcontext
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from hasys.directories.protocol import change_map, messages
-from hasys.directories.protocol.change_map import ChangeMap
+from hasys.directories.protocol.change_map import ChangeMap, KnownChanges
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Written
 from hasys.directories.protocol.connected_replica_state import Peer
+from hasys.directories.protocol.environment_interfaces import Checkpoint
 from hasys.directories.protocol.messages import CompareBlock, CompareParts, Listing, PartialListing, ToReceiver
 from hasys.directories.protocol.name_snapshots import NameSnapshots
 from hasys.directories.protocol.receiver_session import ReceiverSession
@@ -62,7 +63,11 @@ def _listed_names(sent: list[ToReceiver]) -> list[bytes]:
 
 
 @pytest.mark.parametrize("lost", ["n1", "n2"])
-def test_only_changed_pages_and_names_are_examined(sent: list[ToReceiver], lost: str) -> None:
+@pytest.mark.parametrize("merged_per_tick", [1, 1000])
+def test_only_changed_pages_and_names_are_examined(
+    sent: list[ToReceiver], monkeypatch: pytest.MonkeyPatch, lost: str, merged_per_tick: int
+) -> None:
+    monkeypatch.setattr(change_map, "MERGED_ENTRIES_PER_TICK", merged_per_tick)
     world = _filled_world(3)
     if lost == "n2":
         world.chmod("d/b", 0o600)  # The Standby's own log has the directory too.
@@ -80,6 +85,23 @@ def test_only_changed_pages_and_names_are_examined(sent: list[ToReceiver], lost:
     assert [m.ranges for m in sent if isinstance(m, CompareParts)] == [((5 * BLOCK_BYTES, 6 * BLOCK_BYTES),)]
     assert [len(m.data) for m in sent if isinstance(m, Written)] == [BLOCK_BYTES]
     assert not any(isinstance(message, CompareBlock) for message in sent)
+
+
+def test_large_segments_are_merged_in_steps_that_hide_no_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(change_map, "MERGED_ENTRIES_PER_TICK", 5)
+    monkeypatch.setattr(change_map, "MAX_MAP_ENTRIES", 1000)
+    file, checkpoints = b"\1" * 16, [Checkpoint(bytes([number]), b"\xff" * 16) for number in range(4)]
+    changes = ChangeMap(Mock(location=lambda _: None))
+    for number, checkpoint in enumerate(checkpoints):
+        changes.open(checkpoint)
+        for extent in range(20 * number, 20 * number + 20):
+            changes.record_write(file, extent * change_map.EXTENT_BYTES, 1)
+    counts = []
+    for _ in range(12):
+        changes.prune(checkpoints[::3])
+        counts.append(len(changes.segments_from(1)))
+        assert KnownChanges(changes, checkpoints[0], 1).narrow(file, [(0, 80)]) == ([], dict.fromkeys(range(80), 1))
+    assert (counts[0], counts[-1]) == (4, 2)
 
 
 def _unsent_changes_of_a_former_primary() -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 
 from hasys.directories.protocol import provisional_records
 from hasys.directories.protocol.changes import (
@@ -38,6 +39,8 @@ MAX_MAP_ENTRIES = 300_000
 """The extents, names and objects that one segment may hold. Each takes about 200 bytes; 1 TB has 262,144 extents."""
 MAX_MAPPED_EXTENTS = 16
 """A single change that spans more extents than this, such as a large punched hole, is left to its records."""
+MERGED_ENTRIES_PER_TICK = 5000
+"""This takes a few milliseconds, and merges a full segment within half a checkpoint interval."""
 
 
 @dataclass(slots=True)
@@ -94,26 +97,34 @@ class _Segment:
             self.locations[id] = location
             self.size += 1
 
-    def merge(self, later: _Segment) -> None:
-        """Add the changes of the following segment."""
+    def merge(self, later: _Segment) -> Iterator[None]:
+        """Add the changes of the following segment, and yield for each entry.
+
+        That segment must stay in the map until the end. A merge that was abandoned may be repeated.
+        """
         self.max_id = min(self.max_id, later.max_id)
         if not later.is_complete:
             self.files, self.names, self.locations, self.size, self.is_complete = {}, {}, {}, 0, False
         for id, changes in later.files.items():
+            yield
             if id in self.files or (id <= self.max_id and self.make_room_for_object()):
                 file = self.files.setdefault(id, _FileChanges())
                 file.unmapped_from = min(file.unmapped_from, changes.unmapped_from)
                 for extent, bits in changes.pages.items():
+                    yield
                     self.add_pages(file, extent, bits)
         for id, names in later.names.items():
+            yield
             if id in self.names or (id <= self.max_id and self.make_room_for_object()):
                 known = self.names.setdefault(id, set())
                 if names is None:
                     self.size -= len(known or ())
                     self.names[id] = None
                 for name in names or ():
+                    yield
                     self.add_name(id, name)
         for id, location in later.locations.items():
+            yield
             self.add_location(id, location)
 
 
@@ -143,6 +154,8 @@ class ChangeMap:
         """The records that the log had when this primary began, since each checkpoint that was durable then."""
         self._named: set[ObjectId] = set()
         """The objects whose name a change of attributes has already put into the current segment."""
+        self._merge: tuple[_Segment, _Segment, Iterator[None]] | None = None
+        """The two segments of an unfinished merge, and its remaining steps."""
 
     # ---- segments
 
@@ -159,16 +172,24 @@ class ChangeMap:
         self._named.clear()
 
     def prune(self, durable: Iterable[Checkpoint]) -> None:
-        """Drop or merge the segments whose checkpoints have left the log."""
+        """Drop or merge the segments whose checkpoints have left the log. A large merge takes several calls."""
         names = {checkpoint.name for checkpoint in durable}
         self._inherited = {name: records for name, records in self._inherited.items() if name in names}
         newest = max((segment.number for segment in self._segments if segment.name in names), default=0)
         kept: list[_Segment] = []
+        unfinished, self._merge = self._merge, None
+        budget = MERGED_ENTRIES_PER_TICK * max(1, len(self._segments) - len(names) - 1)  # a backlog must not grow
         for segment in self._segments:
             if segment.number >= newest or segment.name in names or (not segment.number and self._inherited):
                 kept.append(segment)
             elif kept:
-                kept[-1].merge(segment)
+                if self._merge is None:
+                    if unfinished is None or unfinished[0] is not kept[-1] or unfinished[1] is not segment:
+                        unfinished = kept[-1], segment, kept[-1].merge(segment)
+                    budget -= sum(1 for _ in islice(unfinished[2], budget))
+                    self._merge = None if budget else unfinished
+                if self._merge is not None:
+                    kept.append(segment)
         self._segments = kept
 
     def segments_from(self, number: int) -> Sequence[_Segment]:
