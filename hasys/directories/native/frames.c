@@ -79,6 +79,7 @@ static int apply_write(Pipe *self, PyObject *session, const char *body, size_t s
     int result = kind < -1 || fd < -1 ? -1 : 0;
     size -= WRITE_HEADER;
     if (kind == REGULAR_FILE && fd >= 0 && offset <= (uint64_t)INT64_MAX - size
+        && are_partial_pages_cached((int)fd, offset, size)
         && pwrite_all((int)fd, body + WRITE_HEADER, size, (off_t)offset) == size) {
         PyObject *mtime = PyLong_FromLongLong((long long)get_be(body + 24, 8));
         result = mtime == NULL || PyDict_SetItem(written, node, mtime) < 0 ? -1 : 1;

@@ -38,6 +38,10 @@ class AsyncReceiver:
         with the reason when the replica has failed.
         """
         self.spooling = False
+        self.schedule_step: Callback = lambda: None
+        """Schedules a call of :meth:`run_batch_step`, for which there is work again."""
+        self.step_count = 0
+        """The number of steps so far. Retries of a failed batch do not count, because they may never end."""
         self.apply_error = ""
         """The reason why the spooled batch cannot be applied, or an empty string."""
         self._is_object_missing = False
@@ -146,7 +150,6 @@ class AsyncReceiver:
         metadata_store.write(replace(metadata_store.metadata, joining=True), self._create_applier)
 
     def _create_applier(self) -> None:
-        self._located.clear()
         metadata, resync = (
             self._replica.metadata_store.metadata,
             ResyncReceiver(self._replica.objects, self._located, preserve_all=False),
@@ -155,12 +158,17 @@ class AsyncReceiver:
             self._resync = ResyncReceiver(
                 self._replica.objects, self._located, preserve_all=metadata.line != metadata.copies.line
             )
-        self._applier = BatchApplier(self._replica.objects, self._located, resync, self._spool)
+        self._applier = BatchApplier(self._replica.objects, self._located, resync, self._spool, self._on_ready)
+        self._on_ready()
+
+    def _on_ready(self) -> None:
+        self.schedule_step()
 
     def run_batch_step(self) -> bool:
-        """Do a small amount of work. Return False if there is nothing to do until the next message arrives."""
-        if self._applier is None:
+        """Do a small amount of work. Return False if there is nothing to do until :attr:`schedule_step` is called."""
+        if self._applier is None or self._applier.is_waiting:
             return False
+        self.step_count += not self.apply_error
         try:
             if self._applier.step():
                 return True
@@ -195,7 +203,6 @@ class AsyncReceiver:
         assert self._resync is not None
         if error:
             return self._on_failed(error)
-        self._located.clear()
         try:
             backups = self._resync.finish_and_empty_staging(self._replica.metadata_store.metadata.line)
         except ApplyError as e:

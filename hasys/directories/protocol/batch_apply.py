@@ -9,11 +9,14 @@ The operation is idempotent, so it can be restarted from the beginning after a c
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import suppress
+from itertools import chain, islice
+from stat import S_ISDIR
 
 from hasys.directories.protocol import object_diff
-from hasys.directories.protocol.changes import ROOT, Allocated, AttributesChanged, ObjectId, Written
-from hasys.directories.protocol.environment_interfaces import Spool
+from hasys.directories.protocol.changes import ROOT, STAGING, Allocated, AttributesChanged, ObjectId, Written
+from hasys.directories.protocol.environment_interfaces import Callback, Spool
 from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError, ObjectStore
@@ -24,9 +27,15 @@ ITEMS_PER_STEP = 64
 
 
 class BatchApplier:
-    """Applies one batch in small steps."""
+    """Applies one batch in small steps. Threads list the directories and read their entries first."""
 
-    def __init__(self, objects: ObjectStore, located: LocatedObjects, resync: ResyncReceiver, spool: Spool) -> None:
+    def __init__(
+        self, objects: ObjectStore, located: LocatedObjects, resync: ResyncReceiver, spool: Spool, on_ready: Callback
+    ) -> None:
+        """Create the applier. ``on_ready`` is called whenever :attr:`is_waiting` ends."""
+        self.is_waiting = False
+        """Whether a thread is reading for the next step, which must not be taken yet."""
+        self._on_ready = on_ready
         self._objects = objects
         self._located = located
         self._resync = resync
@@ -50,14 +59,15 @@ class BatchApplier:
         return next(self._steps, True) is None
 
     def _run(self) -> Iterator[None]:
+        yield from self._release_located()
         for index, message in enumerate(self._spool.read()):
             self._index_message(message)
             if index % ITEMS_PER_STEP == 0:
                 yield
-        self._locations = {
-            id: (directory, name) for directory, names in self._names.items() for name, id in names.items() if id
-        }
-        yield
+        for index, (directory, name) in enumerate(self._wanted_names()):
+            self._locations[self._names[directory][name]] = directory, name
+            if index % ITEMS_PER_STEP == 0:
+                yield
         yield from self._stage_conflicts()
         yield from self._place_objects_under_names()
         yield from self._write_data()
@@ -66,6 +76,14 @@ class BatchApplier:
                 for change in object_diff.corrective_changes(self._objects.get_state(id), put.state):
                     self._objects.apply(change)
                 yield
+        yield from self._release_located()
+
+    def _release_located(self) -> Iterator[None]:
+        while self._located.forget_some(ITEMS_PER_STEP):
+            yield
+
+    def _wanted_names(self) -> Iterator[tuple[ObjectId, bytes]]:
+        return ((directory, name) for directory, names in self._names.items() for name in names if names[name])
 
     def _index_message(self, message: object) -> None:
         """Record what a message says about names and objects. A later message overrides an earlier one."""
@@ -83,16 +101,41 @@ class BatchApplier:
                 if message.may_create:
                     self._creatable.add(state.id)
 
+    # ---- reads in threads
+
+    def _on_read(self) -> None:
+        self.is_waiting = False
+        self._on_ready()
+
+    def _list_names(self, directory: ObjectId) -> Generator[None, None, Iterable[bytes]]:
+        """Return the names in a directory. They are current, because nothing but the batch changes the replica."""
+        listed: list[bytes] | None = None
+
+        def on_listed(names: list[bytes] | None) -> None:
+            nonlocal listed
+            listed = names
+            self._on_read()
+
+        self.is_waiting = True
+        self._objects.list_ahead(directory, False, on_listed)
+        yield
+        return self._objects.list_names(directory) if listed is None else listed
+
+    def _read_entries(self, directory: ObjectId, names: list[bytes]) -> Iterator[None]:
+        self.is_waiting = True
+        self._objects.read_entries_ahead(directory, names, False, self._on_read)
+        yield
+
     # ---- directory entries
 
     def _locate(self, id: ObjectId) -> bool:
         """Try to locate an object at its final location or in the staging directory, and return whether that worked."""
-        chain: dict[ObjectId, tuple[ObjectId, bytes]] = {}
+        links: dict[ObjectId, tuple[ObjectId, bytes]] = {}
         current = id
-        while current and current != ROOT and current not in self._located and current not in chain:
-            chain[current] = self._locations.get(current, (_NO_OBJECT, b""))
-            current = chain[current][0]
-        for link_id, (parent, name) in reversed(chain.items()):
+        while current and current != ROOT and current not in self._located and current not in links:
+            links[current] = self._locations.get(current, (_NO_OBJECT, b""))
+            current = links[current][0]
+        for link_id, (parent, name) in reversed(links.items()):
             self._resync.locate(link_id, parent, name)
         return id == ROOT or id in self._located
 
@@ -102,32 +145,55 @@ class BatchApplier:
         The contents of a directory that has to move become reachable once that directory is staged. A directory that
         never becomes reachable does not exist on this replica.
         """
-        remaining, wanted = list(self._names), self._locations.keys()
+        remaining = list(self._names)
         while remaining:
             deferred = []
             for directory in remaining:
                 if self._locate(directory):
-                    self._stage_conflicts_in(directory)
-                    yield
+                    yield from self._stage_conflicts_in(directory)
                 else:
                     deferred.append(directory)
-            if len(deferred) == len(remaining) and not self._resync.extract_from_unwanted_dirs(wanted):
+                    yield
+            if len(deferred) == len(remaining) and not (yield from self._extract_from_unwanted_directories()):
                 return
             remaining = deferred
-        self._resync.extract_from_unwanted_dirs(wanted)
+        yield from self._extract_from_unwanted_directories()
 
-    def _stage_conflicts_in(self, directory: ObjectId) -> None:
-        names = self._names[directory]
-        if directory in self._fully_listed:
-            names = dict.fromkeys(self._objects.list_names(directory), _NO_OBJECT) | names
-        self._resync.stage_conflicts(directory, names)
+    def _stage_conflicts_in(self, directory: ObjectId) -> Iterator[None]:
+        wanted = self._names[directory]
+        present = (yield from self._list_names(directory)) if directory in self._fully_listed else ()
+        for names in _split(chain((name for name in present if name not in wanted), wanted)):
+            yield from self._read_entries(directory, names)
+            self._resync.stage_conflicts(directory, {name: wanted.get(name, _NO_OBJECT) for name in names})
+
+    def _extract_from_unwanted_directories(self) -> Generator[None, None, bool]:
+        """Move wanted objects out of staged directories that are not wanted. Return False if there were none."""
+        remaining: list[tuple[ObjectId, ObjectId, bytes]] = []
+        for names in _split(name for id, name in self._resync.list_staged() if id not in self._locations):
+            entries = filter(None, (self._objects.entry(STAGING, name) for name in names))
+            remaining += ((entry.id, STAGING, entry.name) for entry in entries if S_ISDIR(entry.mode))
+            yield
+        has_moved = False
+        while remaining:
+            directory, parent, name = remaining.pop()
+            with suppress(ApplyError):  # the placement reports an object that stays missing
+                self._located.locate(directory, parent, name)
+                for names in _split((yield from self._list_names(directory))):
+                    yield from self._read_entries(directory, names)
+                    for entry in self._objects.entries(directory, names):
+                        if entry.id in self._locations:
+                            self._resync.stage(directory, entry.name, entry.id)
+                            has_moved = True
+                        elif S_ISDIR(entry.mode):
+                            remaining.append((entry.id, directory, entry.name))
+        return has_moved
 
     def _place_objects_under_names(self) -> Iterator[None]:
         """Put each file or directory of the batch under the name that it has on the primary.
 
         Existing objects are placed first, so that any object still missing is new.
         """
-        remaining = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
+        remaining = list(self._wanted_names())
         may_create = False
         while remaining:
             deferred = []
@@ -162,7 +228,15 @@ class BatchApplier:
     # ---- file data
 
     def _write_data(self) -> Iterator[None]:
-        for message in self._spool.read():
+        for index, message in enumerate(self._spool.read()):
             if isinstance(message, Written | AttributesChanged | Allocated) and message.id in self._locations:
                 self._objects.apply(message)
                 yield
+            elif index % ITEMS_PER_STEP == 0:
+                yield
+
+
+def _split(names: Iterable[bytes]) -> Iterator[list[bytes]]:
+    remaining = iter(names)
+    while part := list(islice(remaining, ITEMS_PER_STEP)):
+        yield part

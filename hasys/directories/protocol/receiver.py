@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from hasys.directories.protocol.async_receiver import AsyncReceiver
-from hasys.directories.protocol.changes import STAGING
+from hasys.directories.protocol.changes import STAGING, AttributesChanged, Written
 from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.messages import Located, ReplicaFailed, ToReceiver, VerificationState
 from hasys.directories.protocol.receiver_session import ReceiverSession
@@ -14,6 +14,8 @@ from hasys.directories.protocol.resync_journal import ResyncJournal
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError
 from hasys.model.coded_messages import msg
+
+RELEASES_PER_STEP = 200
 
 
 class Receiver:
@@ -37,8 +39,11 @@ class Receiver:
         """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None
         """Called before a primary is accepted, with the exclusions that it has announced. It may call :meth:`stop`."""
-        self.prefetch_located: Callable[[Located, Callback], bool] = lambda _message, _on_done: False
-        """Returns True if it reads the object from the disk first, in which case it calls the callback later."""
+        self.prefetch: Callable[[Located | Written, Callback], bool] = lambda _message, _on_done: False
+        """Returns True if it reads from the disk for the message first, in which case it calls the callback later."""
+        self.start_truncation: Callable[[AttributesChanged, Callback], Callback | None] = lambda *_: None
+        """May start to truncate the file in a thread. It then returns a function that waits, and calls back later."""
+        self.call_soon: Callable[[Callback], None] = lambda callback: callback()
         self.release_located: Callable[[LocatedObjects], None] = LocatedObjects.clear
         """Releases the objects of a connection that has ended, at once or gradually."""
         self.on_verification_state: Callable[[VerificationState], None] = lambda _state: None
@@ -47,6 +52,7 @@ class Receiver:
         """The ID after which the objects of this node's last primary may have reached no other replica, if any."""
         self.journal = ResyncJournal(replica, self.on_failed)
         self._on_ended = on_ended
+        self._unreleased: list[LocatedObjects] = []
         self._session: ReceiverSession | None = None
         self._pending_session: ReceiverSession | None = None
         """A connection that has not completed its handshake yet."""
@@ -125,6 +131,8 @@ class Receiver:
         objects = self.replica.objects
         with suppress(ApplyError):  # on a full disk they stay staged; that must not prevent the start
             if objects.list_names(STAGING):
+                while self._unreleased:  # Staged objects cannot leave the tree while they are in use.
+                    self._unreleased.pop().clear()
                 self.on_backup(
                     ResyncReceiver(objects, LocatedObjects(objects), preserve_all=True).finish_and_empty_staging(
                         self.replica.metadata_store.metadata.line
@@ -143,7 +151,19 @@ class Receiver:
 
     def activate(self, session: ReceiverSession) -> None:
         """Make this session the active one, and close the previous one."""
-        if self._session is not None and self._session is not session:
+        if self._session is session:
+            return
+        if self._session is not None:
             self._session.close(msg("directory_replica.other_primary_connected", "another primary has connected"))
-            self._session.located.clear()  # A resync must not find objects that are still in use.
         self._session, self._pending_session = session, None
+
+    def release(self, located: LocatedObjects) -> None:
+        """Take over the objects of a session that has ended."""
+        self._unreleased = [objects for objects in (*self._unreleased, located) if not objects.is_empty()]
+        self.release_located(located)
+
+    def release_some(self) -> bool:
+        """Release a few objects of the sessions that have ended, and return whether any are left."""
+        while self._unreleased and not self._unreleased[-1].forget_some(RELEASES_PER_STEP):
+            self._unreleased.pop()
+        return bool(self._unreleased)

@@ -108,8 +108,9 @@ class SessionOwner(Protocol):
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
     replicated_id: bytes
-    prefetch_located: Callable[[Located, Callback], bool]
-    release_located: Callable[[LocatedObjects], None]
+    prefetch: Callable[[Located | Written, Callback], bool]
+    start_truncation: Callable[[AttributesChanged, Callback], Callback | None]
+    call_soon: Callable[[Callback], None]
     journal: ResyncJournal
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
@@ -121,6 +122,12 @@ class SessionOwner(Protocol):
 
     def activate(self, session: ReceiverSession) -> None:
         """Make this session the active one, and close the previous one."""
+
+    def release(self, located: LocatedObjects) -> None:
+        """Take over the objects of a session that has ended."""
+
+    def release_some(self) -> bool:
+        """Release a few objects of the sessions that have ended, and return whether any are left."""
 
     def on_failed(self, reason: str) -> None:
         """Report a disk failure, which may have lost data that was not written back."""
@@ -152,8 +159,10 @@ class ReceiverSession:
         """Whether a disk write has to complete before the next message is processed."""
         self._draining = False
         self._queue: deque[tuple[int, ToReceiver]] = deque()
-        self._prefetching: set[Located] = set()
-        """The queued messages whose objects are being read from the disk, in parallel."""
+        self._prefetching: set[int] = set()
+        """The identities of the queued messages for which threads are reading from the disk, in parallel."""
+        self._truncation: tuple[int, AttributesChanged, Callback] | None = None
+        """The change for which a thread is truncating a file. The session is paused meanwhile."""
         self.done = 0
         self.confirmed = 0
         self._failure_count = 0
@@ -177,7 +186,7 @@ class ReceiverSession:
 
     def on_message(self, number: int, message: ToReceiver) -> None:
         """Process a message, or queue it while the session is paused. A ``Ping`` is always answered at once."""
-        if type(message) is Located and self._start_prefetch(message):
+        if (type(message) is Located or type(message) is Written) and self._start_prefetch(message):
             self._queue.append((number, message))
         elif self._paused or self._queue:
             if type(message) is Ping:
@@ -187,14 +196,15 @@ class ReceiverSession:
         elif self._open:
             self._dispatch(number, message)
 
-    def _start_prefetch(self, message: Located) -> bool:
+    def _start_prefetch(self, message: Located | Written) -> bool:
         is_replicating = self._open and self._resync is None and not self._is_spooling()
-        if is_replicating and self._owner.prefetch_located(message, partial(self._on_prefetched, message)):
-            self._prefetching.add(message)
-        return self._open and message in self._prefetching
+        if is_replicating and self._owner.prefetch(message, partial(self._on_prefetched, message)):
+            self._prefetching.add(id(message))
+            return True
+        return False
 
-    def _on_prefetched(self, message: Located) -> None:
-        self._prefetching.discard(message)
+    def _on_prefetched(self, message: Located | Written) -> None:
+        self._prefetching.discard(id(message))
         if not self._paused:
             self._resume_message_processing(None)
 
@@ -222,7 +232,7 @@ class ReceiverSession:
             return  # the disk write completed at once, inside the loop below
         self._draining = True
         while self._queue and not self._paused and self._open:
-            if type(first := self._queue[0][1]) is Located and first in self._prefetching:
+            if id(self._queue[0][1]) in self._prefetching:
                 break
             self._dispatch(*self._queue.popleft())
         self._draining = False
@@ -247,10 +257,11 @@ class ReceiverSession:
         if self._open:
             self._open = False
             self._queue.clear()
+            self._finish_truncation()  # Otherwise it could destroy what the next primary writes.
             self._journal.save()
             self._deferred.settle()
-            if self._resync is None and not (self._async_receiver and self._async_receiver.is_applying):
-                self._owner.release_located(self.located)
+            if not (self._async_receiver and self._async_receiver.is_applying):
+                self._owner.release(self.located)
             else:  # Staged objects cannot be discarded while they are in use.
                 self.located.clear()
             if self._async_receiver is not None and self._owner.is_active(self):
@@ -261,6 +272,8 @@ class ReceiverSession:
     def _dispatch(self, number: int, message: ToReceiver) -> None:
         if type(message) in _BATCH_TYPES and self._is_spooling():
             self._spool_message(message)
+        elif type(message) is AttributesChanged and self._start_truncation(number, message):
+            return
         elif type(message) in _CHANGE_TYPES:
             self._apply_change(number, cast(Change, message))
         else:
@@ -269,6 +282,24 @@ class ReceiverSession:
             if type(message) is Flush and self.confirmed == self.done:
                 self.confirmed = number  # the Flushed reply acknowledges it
             self.done = number
+
+    def _start_truncation(self, number: int, change: AttributesChanged) -> bool:
+        """Leave a large truncation to a thread. A resync cannot, because it may have to preserve the file first."""
+        if change.attributes.size is None or self._resync is not None:
+            return False
+        on_done = partial(self._resume_message_processing, self._finish_truncation)
+        if (wait := self._owner.start_truncation(change, on_done)) is not None:
+            self._truncation, self._paused = (number, change, wait), True
+        return wait is not None
+
+    def _finish_truncation(self) -> None:
+        """Wait for the thread, and apply the change as usual. It then has no blocks left to free."""
+        if self._truncation is None:
+            return
+        (number, change, wait), self._truncation = self._truncation, None
+        wait()
+        self._apply_change(number, change)
+        self.done = max(self.done, number)
 
     def _apply_change(self, number: int, change: Change) -> None:
         if self._snapshots.open:
@@ -459,8 +490,12 @@ class ReceiverSession:
         if not self._open:
             return None
         self._owner.activate(self)
+        if not self._open:  # The last change of the previous session has failed the replica.
+            return None
         if self._async_receiver is not None and self._async_receiver.is_applying:
             return self._async_receiver.call_when_idle(self._pause_until_callback(partial(self._on_hello, hello)))
+        if self._owner.release_some():  # A resync must not find objects that are still in use.
+            return self._owner.call_soon(self._pause_until_callback(partial(self._on_hello, hello)))
         self._primary_has_all = _primary_has_all_writes(hello.in_sync_set, metadata)
         self._primary_timeline = hello.in_sync_set.line
         on_stored = self._pause_until_callback(partial(self._send_hello_reply, hello))

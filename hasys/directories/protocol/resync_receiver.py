@@ -20,7 +20,6 @@ new file.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
@@ -80,6 +79,9 @@ class LocatedObjects:
 
     def __contains__(self, id: ObjectId) -> bool:
         return id in self._ids
+
+    def is_empty(self) -> bool:
+        return not self._ids
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         """Make a file or directory addressable by its ID, unless it already is. Raises :class:`ApplyError`."""
@@ -440,22 +442,13 @@ class ResyncReceiver:
             if wanted[entry.name] != entry.id:
                 self._move_to_staging(directory, entry.name, entry.id, preserve=entry.name in foreign)
 
-    def extract_from_unwanted_dirs(self, wanted: AbstractSet[ObjectId]) -> bool:
-        """Move wanted objects out of staged directories that are not wanted. Return False if there were none."""
-        count, remaining = (
-            self._name_counter,
-            [(id, STAGING, name) for id, name in self._staged.items() if id not in wanted],
-        )
-        while remaining:
-            directory, parent, name = remaining.pop()
-            with suppress(ApplyError):  # not a directory
-                self._located.locate(directory, parent, name)
-                for entry in self._objects.entries(directory):
-                    if entry.id in wanted:
-                        self._move_to_staging(directory, entry.name, entry.id)
-                    elif S_ISDIR(entry.mode):
-                        remaining.append((entry.id, directory, entry.name))
-        return self._name_counter > count
+    def stage(self, directory: ObjectId, name: bytes, id: ObjectId) -> None:
+        """Move an object to the staging directory, from where it can be placed under another name."""
+        self._move_to_staging(directory, name, id)
+
+    def list_staged(self) -> list[tuple[ObjectId, bytes]]:
+        """Return the staged objects that may still be placed, with their names in the staging directory."""
+        return list(self._staged.items())
 
     def reclaim_disk_space(self, timeline: str) -> Sequence[str]:
         """Free disk space, or let the administrator do so. Return the backup directories that were created for that.

@@ -74,6 +74,8 @@ class Worker:
         self._settings: Settings | None = None
         self._opened: OpenReplica | None = None
         self._receiver: Receiver | None = None
+        self._background: ReceiverBackground | None = None
+        self._is_batch_step_scheduled = False
         self._primary: PrimaryRole | None = None
         self._keepalives: KeepaliveSender | None = None
         self._error = ""
@@ -135,6 +137,8 @@ class Worker:
 
         The primary waits in the meantime. Keepalives continue, because another thread sends them.
         """
+        if self._background is not None:
+            self._background.wait_for_truncation()
         if self._receiver is None or self._primary is not None or self._receiver.stop_reason:
             self._agent.send(
                 control_protocol.Event(
@@ -162,7 +166,7 @@ class Worker:
     def _tick(self) -> None:
         if self._receiver is not None and self._receiver.async_receiver is not None:
             self._receiver.async_receiver.retry_failed_batch()
-            self._apply_batch()
+            self._schedule_batch_step()
             self._record_lag(in_background=True)
         self._report_state()
         self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
@@ -173,13 +177,18 @@ class Worker:
         if opened is not None and async_receiver is not None and not async_receiver.is_applying:
             opened.record_lag(in_background=in_background)
 
+    def _schedule_batch_step(self) -> None:
+        if not self._is_batch_step_scheduled:
+            self._is_batch_step_scheduled = True
+            self._loop.call_soon(self._apply_batch)
+
     def _apply_batch(self) -> None:
         """Apply a batch from another site step by step, and then carry out a deferred start."""
-        receiver = self._receiver
+        receiver, self._is_batch_step_scheduled = self._receiver, False
         if receiver is None or receiver.async_receiver is None or self._primary is not None or receiver.stop_reason:
             return
         if receiver.run_batch_step():
-            self._loop.call_soon(self._apply_batch)
+            self._schedule_batch_step()
         elif self._deferred_start is not None and not receiver.async_receiver.is_applying:
             request, self._deferred_start = self._deferred_start, None
             self._become_primary(request)
@@ -398,8 +407,11 @@ class Worker:
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, spool)
         self._receiver.replicated_id = self._replicated_id_file.id
-        background = ReceiverBackground(self._loop, opened.disks.values())
-        self._receiver.prefetch_located, self._receiver.release_located = background.prefetch, background.release
+        background = self._background = ReceiverBackground(self._loop, opened.disks.values(), self._on_disk_failed)
+        self._receiver.prefetch, self._receiver.release_located = background.prefetch, background.release
+        self._receiver.start_truncation, self._receiver.call_soon = background.start_truncation, self._loop.call_soon
+        if self._receiver.async_receiver is not None:
+            self._receiver.async_receiver.schedule_step = self._schedule_batch_step
         self._receiver.on_backup = self._on_resync_backup_created
         self._receiver.on_verification_state = opened.verification_file.store
         self._receiver.on_divergence = self._report_divergence
@@ -472,7 +484,7 @@ class Worker:
             self._opened.incarnation.end()
         if self._primary is not None:
             self._primary.on_failed(reason)
-        elif self._receiver is not None:
+        elif self._receiver is not None and not self._receiver.stop_reason:
             self._receiver.on_failed(reason)
         else:
             self._on_incarnation_ended(reason)
@@ -545,6 +557,8 @@ class Worker:
             self._deferred_start = request
             return
         receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
+        if self._exiting:  # The receiver's last change has failed the replica.
+            return
         receiver.back_up_staged_objects()
         opened.prepare_promotion()
         assert self._settings is not None

@@ -110,7 +110,7 @@ class Standby(Replica):
         self._link.send = lambda parts: self.replies.extend(m for _, m in wire.FrameDecoder().feed(b"".join(parts)))
         journal = ResyncJournal(self.local, pytest.fail)
         owner: Any = SimpleNamespace(replica=self.local, async_receiver=None, journal=journal)
-        owner.prefetch_located = lambda *_: False
+        owner.prefetch = owner.start_truncation = lambda *_: None
         self.session = ReceiverSession(owner, self._link)
         tls: Any = FakeTls()
         stack.callback(tls.close)

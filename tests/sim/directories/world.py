@@ -184,6 +184,13 @@ class Node:
 
     def _apply_batches(self, process: Process, receiver: Receiver) -> None:
         """Drive a remote replica as it applies the next batch."""
+
+        def step() -> None:
+            if receiver.run_batch_step():
+                process.later(self.world.rng.choice((0.0, 0.001, 0.05)), step)
+
+        if receiver.async_receiver is not None:
+            receiver.async_receiver.schedule_step = partial(process.later, 0, step)
         busy = receiver.run_batch_step()
         if not busy and receiver.async_receiver is not None:
             receiver.async_receiver.retry_failed_batch()
