@@ -95,6 +95,8 @@ class Settings:
     """The windows in which a regular verification may run. Without any, it may always run."""
     prepares_handover: bool = False
     """Whether the group is about to move. The primary then starts a checkpoint, which shortens the final one."""
+    expects_primary: bool = False
+    """Whether the group is assigned to a node that has not become the primary yet."""
 
 
 @dataclass(frozen=True, slots=True)

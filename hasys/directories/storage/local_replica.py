@@ -21,6 +21,7 @@ from hasys.directories.protocol import unlogged_changes
 from hasys.directories.protocol.changes import ROOT, STAGING
 from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import layout, sole_writer_tracking, standby_read_only_mount
+from hasys.directories.storage.disk_queue import DiskQueueLimiter
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.incarnation import IncarnationTracker, birth_time, is_unique
@@ -409,6 +410,10 @@ class OpenReplica:
         by_device = {os.fstat(fd).st_dev: fd for fd in self._roots.values()}
         metadata_dirs = (os.open(METADATA_DIR, os.O_RDONLY | os.O_DIRECTORY, dir_fd=fd) for fd in by_device.values())
         return [DiskStallDetector(metadata_dir) for metadata_dir in metadata_dirs]
+
+    def create_queue_limiter(self) -> DiskQueueLimiter:
+        """Return a limiter for the disk that holds the metadata and the write-intent log."""
+        return DiskQueueLimiter(str(self._layout_file))
 
     def mark_possibly_modified(self) -> None:
         """Force a new incarnation and a full comparison, because other programs may have written to the replica."""

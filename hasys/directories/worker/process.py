@@ -23,6 +23,7 @@ from hasys.directories.paths import control_socket_path, handoff_socket_path
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.protocol.wire import Malformed
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
+from hasys.directories.storage.disk_queue import DiskQueueLimiter
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
@@ -56,6 +57,8 @@ REGISTER_RETRY_SECONDS = 30.0
 """The delay before a failed update of the quarantine index is retried."""
 SLOW_INSPECTION_SECONDS = 2.0
 """After this time, the status shows that the replica is being inspected."""
+HANDOVER_SECONDS, AFTER_HANDOVER_SECONDS = 60.0, 3.0
+"""How long the disk's queue is kept short at most before a new primary has begun, and then until its first writes."""
 
 T = TypeVar("T")
 
@@ -77,6 +80,7 @@ class Worker:
         self._background: ReceiverBackground | None = None
         self._is_batch_step_scheduled = False
         self._primary: PrimaryRole | None = None
+        self._queue_limiter: DiskQueueLimiter | None = None
         self._keepalives: KeepaliveSender | None = None
         self._error = ""
         self._finding: Finding | None = None
@@ -248,7 +252,9 @@ class Worker:
             settings = replace(settings, directories=self._opened.settings.directories)
         else:
             settings = replace(settings, directories=with_exclusions(settings.directories, self._exclusion_overrides))
-        self._settings = settings
+        previous, self._settings = self._settings, settings
+        if previous is not None and previous.expects_primary != settings.expects_primary:
+            self._limit_disk_queue(settings)
         self._agent.resend_requests()
         if is_first:  # Otherwise the replica is open, or a retry is scheduled and will use these settings.
             self._open_replica()
@@ -259,6 +265,11 @@ class Worker:
         elif self._receiver is not None:
             self._apply_standby_visibility()
         self._exit_if_layout_changed()
+
+    def _limit_disk_queue(self, settings: Settings) -> None:
+        if self._opened is not None:
+            self._queue_limiter = self._queue_limiter or self._opened.create_queue_limiter()
+            self._queue_limiter.run_for(HANDOVER_SECONDS if settings.expects_primary else AFTER_HANDOVER_SECONDS)
 
     def _apply_standby_visibility(self) -> None:
         """Hide or show the files of a secondary replica as configured. The read-only view stays mounted throughout."""
@@ -317,6 +328,7 @@ class Worker:
                 self._opened = OpenReplica(
                     settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
                 )
+                self._limit_disk_queue(settings)  # After a switchover, all writes wait for this new worker.
             for directory in settings.directories:
                 standby_read_only_mount.mount_view(directory.path, directory.hidden)
         except (Refused, OSError) as e:

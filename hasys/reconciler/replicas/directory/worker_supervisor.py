@@ -745,7 +745,9 @@ class WorkerSupervisor:
         settings = message_conversion.build_worker_settings(
             self._context.local, self._context.cache, self.group, self.directories()
         )
-        return replace(settings, prepares_handover=self._prepares_handover)
+        status = self._context.cache.groups.get(self.group, pb.Group()).status
+        expects_primary = bool(status.assignment.node) and status.directories.epoch < status.assignment.epoch
+        return replace(settings, prepares_handover=self._prepares_handover, expects_primary=expects_primary)
 
     async def _send_settings(self) -> None:
         settings, connection = self._build_settings(), self._connection
