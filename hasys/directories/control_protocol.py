@@ -238,6 +238,8 @@ class PeerStatus:
     current: bool = False
     """Whether nothing has changed since ``until``."""
     verification: VerificationStatus | None = None
+    progress: int = 0
+    """Rises while the primary is stopping and the replica's checkpoint or batch advances."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,6 +270,8 @@ class State:
     """Whether the checkpoint for :attr:`Settings.prepares_handover` is in progress."""
     has_lingering_mount: bool = False
     """Whether programs in another mount namespace can still use a directory that was unmounted and flushed."""
+    progress: int = 0
+    """Rises while the work that a promotion has to wait for advances: an inspection, or a batch from another site."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -514,7 +514,10 @@ class BatchProgress:
 
 @dataclass(frozen=True, slots=True)
 class Alive:
-    """The reply to ``Ping``. It is sent even while the disk is busy."""
+    """The reply to ``Ping``. It is sent even while the disk is busy.
+
+    With the sequence number 1, it reports that a checkpoint or a batch has advanced. Earlier releases ignore that.
+    """
 
 
 @dataclass(frozen=True, slots=True)

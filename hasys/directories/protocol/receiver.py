@@ -8,7 +8,7 @@ from contextlib import suppress
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import STAGING, AttributesChanged, Written
 from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, PeerConnection, Spool
-from hasys.directories.protocol.messages import Located, ReplicaFailed, ToReceiver, VerificationState
+from hasys.directories.protocol.messages import Alive, Located, ReplicaFailed, ToReceiver, VerificationState
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_journal import ResyncJournal
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
@@ -66,6 +66,20 @@ class Receiver:
     def run_batch_step(self) -> bool:
         """Do one step of applying a batch. Return False if there is nothing to do."""
         return self.async_receiver is not None and not self.stop_reason and self.async_receiver.run_batch_step()
+
+    def count_work_steps(self) -> int | None:
+        """Return a number that changes as a batch or a checkpoint advances, or None if neither is in progress."""
+        batches, session = self.async_receiver, self._session
+        if batches is not None and batches.is_applying:
+            return None if batches.apply_error else batches.step_count
+        if session is not None and session.synced_checkpoints < session.started_checkpoints:
+            return session.synced_checkpoints
+        return None
+
+    def report_progress(self) -> None:
+        """Tell the primary, whose stop may be waiting for it, that a batch or a checkpoint has advanced."""
+        if self._session is not None:
+            self._session.send(Alive(), 1)
 
     def on_connected(self, link: PeerConnection) -> None:
         """Accept a connection from a primary.

@@ -165,6 +165,7 @@ class ReceiverSession:
         """The change for which a thread is truncating a file. The session is paused meanwhile."""
         self.done = 0
         self.confirmed = 0
+        self.started_checkpoints = self.synced_checkpoints = 0
         self._failure_count = 0
         self._primary_has_all = False
         """Whether the primary has every write that this replica ever acknowledged, so that no backup is needed."""
@@ -656,9 +657,11 @@ class ReceiverSession:
         self._replica.log.open(message.checkpoint)
         if self._mismatches:  # a resync reads only the segments since the newest checkpoint
             self._replica.log.add(tuple(self._mismatches), lambda: None)
+        self.started_checkpoints += 1
         self._objects.sync(partial(self._on_checkpoint_synced, message))
 
     def _on_checkpoint_synced(self, message: StartCheckpoint, error: str) -> None:
+        self.synced_checkpoints += 1
         if error:
             return self._owner.on_failed(error)
         if not self._open:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -14,7 +15,7 @@ from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fuse import mount
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.connected_replica_state import PeerState, ReplicationLimits
-from hasys.directories.protocol.messages import ExclusionsInUse, ToPrimary
+from hasys.directories.protocol.messages import Alive, ExclusionsInUse, ToPrimary
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.replica_set import ReplicaEvent
 from hasys.directories.protocol.wire import pack
@@ -68,6 +69,8 @@ class PrimaryRole:
         self.error = ""
         self.is_flushing = False
         self._is_stopping = False
+        self._stop_progress = Counter[str]()
+        """How often each replica has reported progress during the stop."""
         self.has_outdated_exclusions = False
         """Whether the manifest has other exclusions than this primary."""
         self._opened = opened
@@ -310,6 +313,8 @@ class PrimaryRole:
 
     def _on_message(self, node: str, link: TlsLink, number: int, message: ToPrimary) -> None:
         self._redial_delays[node] = MIN_REDIAL_SECONDS
+        if self._is_stopping and number and type(message) is Alive:
+            self._stop_progress[node] += 1
         self._primary.on_message(node, link, number, message)
 
     def _on_idle(self, link: TlsLink) -> None:
@@ -416,7 +421,10 @@ class PrimaryRole:
     def status(self) -> tuple[CopySet, Mapping[str, PeerStatus]]:
         """Return the in-sync set and the status of each other replica."""
         in_sync_set = self._primary.in_sync_set.record
-        return in_sync_set, {node: self._replica_status(node, in_sync_set) for node in self.settings.peers}
+        return in_sync_set, {
+            node: replace(self._replica_status(node, in_sync_set), progress=self._stop_progress[node])
+            for node in self.settings.peers
+        }
 
     def intent_log_record_count(self) -> int:
         """Return the number of places in which a replica that is not in sync may differ.

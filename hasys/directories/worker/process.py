@@ -23,6 +23,7 @@ from hasys.directories.paths import control_socket_path, handoff_socket_path
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.protocol.wire import Malformed
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
+from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.storage.disk_queue import DiskQueueLimiter
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica
@@ -45,6 +46,7 @@ from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.receiver_background import ReceiverBackground
 from hasys.directories.worker.replicated_id_file import ReplicatedIdFile
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
+from hasys.directories.worker.work_progress import WorkProgress
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.replica_divergence import describe_divergence
@@ -81,6 +83,9 @@ class Worker:
         self._is_batch_step_scheduled = False
         self._primary: PrimaryRole | None = None
         self._queue_limiter: DiskQueueLimiter | None = None
+        self._work = WorkProgress(lambda _: False)
+        self._is_opening = False
+        """Whether the first attempt to inspect the replica and read its spool is running. Retries are no progress."""
         self._keepalives: KeepaliveSender | None = None
         self._error = ""
         self._finding: Finding | None = None
@@ -172,8 +177,16 @@ class Worker:
             self._receiver.async_receiver.retry_failed_batch()
             self._schedule_batch_step()
             self._record_lag(in_background=True)
+        self._sample_progress()
         self._report_state()
         self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
+
+    def _sample_progress(self) -> None:
+        if self._receiver is not None:
+            if self._work.sample(time.monotonic(), self._receiver.count_work_steps()):
+                self._receiver.report_progress()
+        elif self._opened is not None and self._is_opening:
+            self._work.sample(time.monotonic(), self._opened.write_tracker.examined)
 
     def _record_lag(self, *, in_background: bool = False) -> None:
         """Record how far the replica lags. If the other site is lost, no other node may be left to report that."""
@@ -211,7 +224,8 @@ class Worker:
         metadata = opened.metadata_file.metadata if opened is not None and opened.metadata_file.initialized else None
         if opened is None or self._receiver is None:
             # The inspection can take minutes, and no other node may start unaware that this one has continued alone.
-            return State(Role.IDLE, notes=metadata if metadata and metadata.since else None, trouble=self._error)
+            notes = metadata if metadata and metadata.since else None
+            return State(Role.IDLE, notes=notes, trouble=self._error, progress=self._work.count)
         directories = opened.settings.directories
         if primary is None:
             apply_error = self._receiver.async_receiver.apply_error if self._receiver.async_receiver else ""
@@ -225,7 +239,8 @@ class Worker:
             )
             if metadata is not None and metadata.modified and not metadata.joining:
                 error = error or _describe_modified_replica(opened.settings, self._finding)
-            return State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
+            state = State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
+            return state if self._deferred_start is None else replace(state, progress=self._work.count)
         in_sync_set, nodes = primary.status()
         error, record_count = self._error or primary.error, primary.intent_log_record_count()
         return State(
@@ -329,6 +344,8 @@ class Worker:
                     settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
                 )
                 self._limit_disk_queue(settings)  # After a switchover, all writes wait for this new worker.
+                self._work = WorkProgress(DiskProgress(entry.path for entry in settings.directories).has_advanced)
+                self._is_opening = True
             for directory in settings.directories:
                 standby_read_only_mount.mount_view(directory.path, directory.hidden)
         except (Refused, OSError) as e:
@@ -347,6 +364,7 @@ class Worker:
 
     def _retry_opening_replica(self, error: Refused | OSError) -> None:
         assert self._settings is not None
+        self._is_opening = False
         paths = ", ".join(directory.path for directory in self._settings.directories)
         self._error = (
             str(error)

@@ -50,6 +50,7 @@ class ReplicatedDirectoryDriver(Driver):
         self._paths = paths
         self._worker = worker
         self._has_run = False
+        self._worker_progress = 0
 
     @property
     def was_mounted(self) -> bool:
@@ -80,6 +81,9 @@ class ReplicatedDirectoryDriver(Driver):
     def _on_worker_status(self, state: WorkerState | None, message: str) -> None:
         if state is None or state.role not in (Role.WRITING, Role.ENDING):
             self.set_state(State.STARTING, message)
+            previous, self._worker_progress = self._worker_progress, state.progress if state is not None else 0
+            if self._worker_progress > previous:
+                self.report_progress(message)
         elif self._worker.is_serving(self._path):
             self._has_run = True
             self.set_state(State.RUNNING, message)

@@ -13,6 +13,7 @@ from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.worker.process import Worker
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import find_departing_nodes, to_replica_status
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
@@ -130,6 +131,25 @@ async def test_stop_times_out_only_without_progress(monkeypatch, supervisor, wor
     assert bool(reports) == (seconds > 60)
 
 
+@pytest.mark.parametrize(("successor", "seconds"), [("n2", 260), ("n3", 60)])
+async def test_slow_replica_extends_a_stop_only_if_the_group_moves_there(monkeypatch, supervisor, successor, seconds):
+    began, reports = anyio.current_time(), []
+
+    async def probe(_):
+        replica = control_protocol.PeerStatus(True, progress=min(200, int(anyio.current_time() - began)))
+        supervisor.state = control_protocol.State(Role.ENDING, nodes={"n2": replica})
+        return ""
+
+    monkeypatch.setattr(DiskProbe, "__call__", probe)
+    monkeypatch.setattr(message_conversion, "find_async_nodes", lambda *_: ())
+    supervisor._context.base_cgroup = Cgroup(Path("unused"))
+    supervisor._context.cache.groups["shop"] = pb.Group(status={"assignment": {"node": successor}})
+    supervisor._kill_worker = supervisor._release_directories = AsyncMock()
+    await supervisor.close("files", force=False, on_progress=reports.append)
+    assert anyio.current_time() - began == pytest.approx(seconds, abs=3)
+    assert has_message(reports[-1], "agent_directory.replica_writing", node="n2")
+
+
 async def test_worker_is_promoted_after_a_spec_change_has_canceled_the_first_order(supervisor):
     with anyio.CancelScope() as scope:
         scope.cancel()
@@ -205,7 +225,9 @@ async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_
 def test_replica_that_is_being_inspected_reports_that_it_has_continued_alone(since):
     metadata = ReplicaMetadata(copies=CopySet({"n2": "life"}, "n2", generation=70), since=since)
     opened = SimpleNamespace(metadata_file=SimpleNamespace(initialized=True, metadata=metadata))
-    state = Worker._build_state(SimpleNamespace(_opened=opened, _primary=None, _receiver=None, _error="inspecting"))
+    worker = SimpleNamespace(_opened=opened, _primary=None, _receiver=None, _error="inspecting")
+    worker._work = SimpleNamespace(count=0)
+    state = Worker._build_state(worker)
     status = to_replica_status(state, state.trouble, False, {}, 0.0)
     assert (status.state, status.directory.life, status.directory.notes.since) == ("Broken", "", since)
     assert status.directory.HasField("notes") == bool(since)

@@ -79,6 +79,14 @@ async def test_directory_runs_when_mounted_and_fails_with_reason_from_worker(tmp
     ]
 
 
+async def test_promotion_reports_each_progress_of_the_worker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    reports: list[str] = []
+    monkeypatch.setattr(ReplicatedDirectoryDriver, "report_progress", lambda _, message: reports.append(message))
+    states = (WorkerState(Role.IDLE, trouble=str(count), progress=count) for count in (0, 1, 1, 2, 0))
+    await reported_conditions(FakeWorkerHandle(*states), tmp_path)
+    assert reports == ["1", "2"]
+
+
 async def test_directory_added_after_group_start_is_not_running_until_restart(tmp_path: Path) -> None:
     conditions = await reported_conditions(FakeWorkerHandle(WorkerState(Role.WRITING), mounted=False), tmp_path)
     assert State.RUNNING not in [state for state, _ in conditions]

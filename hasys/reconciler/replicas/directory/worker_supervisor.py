@@ -595,7 +595,7 @@ class WorkerSupervisor:
             with anyio.move_on_after(RETRY_SECONDS):
                 while self._connection is None and Cgroup(self.cgroup).is_alive():
                     await self._change_event.wait()
-            async with Deadline(STOP_TIMEOUT_SECONDS, self._create_stop_probe(), on_progress) as deadline:
+            async with Deadline(STOP_TIMEOUT_SECONDS, self._create_stop_probe(on_progress), on_progress) as deadline:
                 await self._stop_gracefully(deadline)
         await self.suspend_supervision()
         await self._kill_worker()
@@ -603,13 +603,15 @@ class WorkerSupervisor:
         if not self.directories():
             await self._release_directories()
 
-    def _create_stop_probe(self) -> ProgressProbe:
-        """Return a probe for the worker's own work, such as a checkpoint or the final batch to another site.
+    def _create_stop_probe(self, on_progress: Callable[[str], None]) -> ProgressProbe:
+        """Return a probe for the final checkpoint or batch, on this node and on the one to which the group moves.
 
         Resyncs, verifications and the requests of programs do not count, because they would hide a stop that hangs.
+        No other replica is worth a longer outage. Its progress only keeps the leader from giving up before this node.
         """
         disk_probe = DiskProbe(Cgroup(self.cgroup))
         verifications: list[control_protocol.VerificationStatus] = []
+        counters: dict[str, int] = {}
 
         async def probe() -> str:
             nonlocal verifications
@@ -618,9 +620,24 @@ class WorkerSupervisor:
                 return ""
             nodes = self.state.nodes.values()
             earlier, verifications = verifications, [node.verification for node in nodes if node.verification]
-            return "" if verifications != earlier or any(node.joining for node in nodes) else progress
+            if verifications != earlier or any(node.joining for node in nodes):
+                progress = ""
+            for name, node in self.state.nodes.items():
+                if node.progress > counters.get(name, 0):
+                    counters[name] = node.progress
+                    text = msg("agent_directory.replica_writing", "{node} is writing the last changes", node=name)
+                    if self._is_successor(name):
+                        progress = text
+                    elif node.in_step:
+                        on_progress(text)
+            return progress
 
         return probe
+
+    def _is_successor(self, node: str) -> bool:
+        cache = self._context.cache
+        remote = message_conversion.find_final_batch_target(self._context.local.node, cache, self.group)
+        return node in (remote, cache.groups.get(self.group, pb.Group()).status.assignment.node)
 
     async def _stop_gracefully(self, deadline: Deadline) -> None:
         """Ask the worker to stop and wait for it, killing the processes that keep its mounts busy for too long."""
