@@ -1,13 +1,15 @@
 """Measure how long a service on a replicated directory pauses when its group moves or a node shuts down.
 
-    python -m bench.handover [--megabytes 100] [--files 3000] [--runs 3] [--only unrelated|shutdown|cache|failover]
+    python -m bench.handover [--megabytes 100] [--files 3000] [--runs 3] [--only PART]
 
 Requires root. Each node has a modeled disk that serves one request at a time. The service rewrites and syncs one block
-every 10 ms, and the *pause* is the longest time between two completed writes. Each size is also run ten times as large.
+every 10 ms, and the *pause* is the longest time between two completed writes. The *move* is the time from its last
+write on one node to its first on the other. Each size is also run ten times as large.
 
 An unrelated file lies outside the directory on the same file system, and has not been written back yet. If it is
 *still being written*, its writer also keeps the disk busy for a third of the time. *Cached files* were created through
-the Active, so that its kernel and both workers have them in memory.
+the Active, so that its kernel and both workers have them in memory. In a *burst*, the write-back of the whole unrelated
+file starts together with the command, which the kernel otherwise does at a time of its own choice.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ from tests.support.lab.mount_namespace import unshare_mounts
 GROUP, PATH = "shop", "/srv/handover"
 LATENCY_SECONDS, BYTES_PER_SECOND = 0.0005, 50 << 20
 TIMEOUT_SECONDS = 180.0
-PARTS = ("unrelated", "shutdown", "cache", "failover")
+PARTS = ("unrelated", "burst", "shutdown", "cache", "failover")
 _CHUNK = bytes(256 << 10)
 _SERVICE = """
 import os, sys, time
@@ -45,15 +47,16 @@ data, times = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT), open(sys.argv[2], 
 while True:
     os.pwrite(data, os.urandom(4096), 0)
     os.fdatasync(data)
-    times.write(f"{time.monotonic()}\\n")
+    times.write(f"{time.monotonic()} {os.uname().nodename}\\n")
     time.sleep(0.01)
 """
 
 
 class Result(NamedTuple):
-    """The pause in seconds, and the megabytes that the remaining nodes wrote to their disks meanwhile."""
+    """The pause and the move in seconds, and the megabytes that the remaining nodes wrote to their disks meanwhile."""
 
     pause: float
+    move: float
     written: float
 
 
@@ -63,6 +66,7 @@ class Scenario:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._times = cluster, cluster.lab.record.data / "times"
         self._times.touch()
+        self._writers: list[threading.Thread] = []
         # The directory must be on the node's disk before hasys starts, also after a reboot.
         script = f'[ -d {PATH} ] || mount --bind "$0/$(hostname)" /srv; mkdir -p {PATH}; exec "$@"'
         cluster.start(prefix=("sh", "-ec", script, str(cluster.lab.record.data)))
@@ -96,10 +100,12 @@ class Scenario:
             ended = time.monotonic()
             until(lambda: len(self._writes_since(ended)) > 10, TIMEOUT_SECONDS, "the service to write", 0.1)
             pause = max(b - a for a, b in itertools.pairwise([began, *self._writes_since(began)]))
+            pairs = itertools.pairwise(self._writes())
+            move = sum(b - a for (a, old), (b, new) in pairs if old != new and b > began)
             written = {node: total - written[node] for node, total in self._megabytes_written().items()}
             self._set_speed(0.0, float("inf"))
         self._settle()
-        return Result(pause, sum(written.values()))
+        return Result(pause, move, sum(written.values()))
 
     def _megabytes_written(self) -> dict[str, float]:
         running = (machine for machine in map(self._cluster.machine, self._cluster.nodes) if machine.on)
@@ -109,8 +115,22 @@ class Scenario:
             for node, device in devices.items()
         }
 
+    def _writes(self) -> list[tuple[float, str]]:
+        return [(float(at), node) for at, node in map(str.split, self._times.read_text().split("\n")[:-1])]
+
     def _writes_since(self, moment: float) -> list[float]:
-        return [at for at in map(float, self._times.read_text().split("\n")[:-1]) if at > moment]
+        return [at for at, _ in self._writes() if at > moment]
+
+    def run_in_burst(self, role: str, action: Callable[[], object]) -> None:
+        path = self._cluster.machine(getattr(self, role)).disk / "backup"
+
+        def write_back() -> None:
+            with path.open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+        self._writers.append(threading.Thread(target=write_back))
+        self._writers[-1].start()
+        action()
 
     def switch_over(self) -> None:
         self._cluster.hasys("switchover", GROUP, timeout=TIMEOUT_SECONDS)
@@ -134,13 +154,14 @@ class Scenario:
                     # This starts the write-back of as much as was added, as the kernel does at its dirty limit.
                     os.posix_fadvise(file.fileno(), file.tell() - len(_CHUNK), len(_CHUNK), os.POSIX_FADV_DONTNEED)
 
-        writer = threading.Thread(target=keep_writing)
-        writer.start()
+        self._writers = [threading.Thread(target=keep_writing)]
+        self._writers[0].start()
         try:
             yield
         finally:
             done.set()
-            writer.join()
+            for writer in self._writers:
+                writer.join()
             (disk / "backup").unlink()
 
     @contextmanager
@@ -165,10 +186,10 @@ def measure_parts(scenario: Scenario, args: argparse.Namespace) -> list[list[str
         load: Callable[[], AbstractContextManager[None]] = nullcontext,
         baseline: float = 0.0,
     ) -> float:
-        pauses, written = zip(*(scenario.measure(action, load) for _ in range(args.runs)), strict=True)
+        pauses, moves, written = zip(*(scenario.measure(action, load) for _ in range(args.runs)), strict=True)
         pause: float = statistics.median(pauses)
         ratio, size = f"{pause / (baseline or pause):.2f}", f"{statistics.median(written):.0f} MB"
-        rows.append([title, f"{pause:.2f} s", f"{max(pauses):.2f} s", ratio, size])
+        rows.append([title, f"{pause:.2f} s", f"{max(pauses):.2f} s", ratio, f"{statistics.median(moves):.2f} s", size])
         print(*rows[-1], sep=", ", file=sys.stderr)
         return pause
 
@@ -182,6 +203,12 @@ def measure_parts(scenario: Scenario, args: argparse.Namespace) -> list[list[str
     if "unrelated" in parts:  # The kernel may start to write the file back, which it considers every five seconds.
         load = partial(scenario.unrelated_file, "active", 10 * args.megabytes, keeps_writing=False)
         add(f"no move, {10 * args.megabytes} MB unrelated on the Active", partial(time.sleep, 6), load, plain)
+    actions = {"switchover": scenario.switch_over, "no move": partial(time.sleep, 4)}
+    bursts = ("switchover", "active"), ("switchover", "standby"), ("no move", "active")
+    for event, role in bursts if "burst" in parts else ():
+        load = partial(scenario.unrelated_file, role, 10 * args.megabytes, keeps_writing=False)
+        title = f"{event}, burst of {10 * args.megabytes} MB on the {role.title()}"
+        add(title, partial(scenario.run_in_burst, role, actions[event]), load, plain)
     for role in ("active", "standby") if "shutdown" in parts else ():
         add(f"shutdown of the {role.title()}", partial(scenario.shut_down, role), baseline=plain)
     for count in (args.files, 10 * args.files) if "cache" in parts else ():
@@ -210,7 +237,7 @@ def main() -> int:
         cluster = Cluster(lab, witness=None, options=("--policy", args.policy)) if args.policy else Cluster(lab)
         rows = measure_parts(Scenario(cluster), args)
     print(describe_host())
-    print(format_table(["event", "median pause", "longest", "ratio", "written to disks"], rows))
+    print(format_table(["event", "median pause", "longest", "ratio", "move", "written to disks"], rows))
     return 0
 
 
