@@ -397,7 +397,6 @@ class Primary:
             return reply()
         state = objects.get_state(id)
         self.stream.locate(id)
-        self.stream.send(PutObject(location.parent, location.name, state))
         mtime, end = state.attributes.mtime or 0, min(offset + length, state.attributes.size or 0)
         for watcher in self.stream.watchers:
             watcher.record_write(id, offset, length)
@@ -405,6 +404,8 @@ class Primary:
             self.stream.send(
                 Written(id, block_start, objects.read(id, block_start, min(BLOCK_BYTES, end - block_start)), mtime)
             )
+        # The size follows the data. Otherwise a failover in between would show zeros that the file never had.
+        self.stream.send(PutObject(location.parent, location.name, state))
         return self.after_change((AttributesChanged(id, Attributes(mtime=mtime)),), reply)
 
     def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
