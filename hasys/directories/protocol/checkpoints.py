@@ -137,13 +137,16 @@ class CheckpointManager:
         last = self._segment_names[-1] if self._segment_names else b""
         return not self.dirty and all(self._durable_by_node.get(node) == last for node in nodes)
 
-    def start_next_interval_if_due(self, now: float, number: int, limits: ReplicationLimits) -> bool:
+    def start_next_interval_if_due(self, now: float, number: int, limits: ReplicationLimits, is_waiting: bool) -> bool:
         """Return whether the next checkpoint is due, and restart the interval if it is.
 
-        ``number`` is the sequence number of the latest change.
+        ``number`` is the sequence number of the latest change. An application that ``is_waiting`` is not idle: a new
+        segment would make it wait for the log once more.
         """
-        if number != self._last_change[0]:
+        if number != self._last_change[0] or is_waiting:
             self._last_change = (number, now)
+        if not self._segment_names and not self.dirty:  # The first writes after a switchover go first, too.
+            self._opened_at = now + min(0.0, limits.idle_delay - limits.checkpoint_interval)
         if self._running_syncs or not self.dirty:
             return False
         idle = now - self._last_change[1] >= limits.idle_delay and self._opened_at <= self._last_change[1]

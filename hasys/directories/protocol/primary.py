@@ -278,7 +278,8 @@ class Primary:
                     seconds=self.limits.disk_timeout,
                 )
             )
-        if self.checkpoints.start_next_interval_if_due(now, self.stream.number, self.limits):
+        is_waiting = bool(self.pending or self._awaiting_log)
+        if self.checkpoints.start_next_interval_if_due(now, self.stream.number, self.limits, is_waiting):
             self._replicas.checkpoint()
         self.in_sync_set.report_standalone_changes()
         return self._resume_waiting_requests() if self._handover_node else self._replicas.reconcile_in_sync_set()

@@ -1,4 +1,4 @@
-"""Tests for the primary's record of durable checkpoints when the nodes of the group change."""
+"""Tests for the primary's schedule of checkpoints, and its record of them when the nodes of the group change."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.directories.protocol.checkpoints import CheckpointManager
+from hasys.directories.protocol.connected_replica_state import ReplicationLimits
 
 
 class Checkpoints:
@@ -37,6 +38,16 @@ def test_log_is_truncated_past_the_checkpoint_of_a_node_that_has_left_the_group(
         checkpoints.manager.nodes |= {"n3"}
         checkpoints.complete_on("n1", "n2")
     checkpoints.replica.log.drop_before.assert_called_with(last)
+
+
+@pytest.mark.parametrize(("is_waiting", "expected"), [(False, [102, 107]), (True, [102, 132])])
+def test_checkpoint_spares_the_first_writes_and_a_waiting_application(is_waiting: bool, expected: list[int]) -> None:
+    manager, due = Checkpoints().manager, []
+    for now in range(100, 135):
+        manager.dirty = now > 100
+        if manager.start_next_interval_if_due(now, min(now, 105), ReplicationLimits(), is_waiting):
+            due.append(now)
+    assert due == expected
 
 
 def test_late_report_of_a_node_that_has_left_the_group_is_ignored() -> None:
