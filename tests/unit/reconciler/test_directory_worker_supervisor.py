@@ -169,6 +169,15 @@ async def test_only_a_requested_move_waits_for_the_flush(supervisor, operation, 
     assert anyio.current_time() - began == pytest.approx(seconds, abs=0.1)
 
 
+@pytest.mark.parametrize(("operation", "loading", "seconds"), [("op", 5, 5), ("op", 50, 10), ("", 5, 2)])
+async def test_requested_move_waits_longer_for_the_next_worker(supervisor, operation, loading, seconds):
+    supervisor._context.cache.groups["shop"] = pb.Group(status={"assignment": {"node": "n2", "operation": operation}})
+    began = anyio.current_time()
+    supervisor._spare = SimpleNamespace(load=lambda: anyio.sleep_until(began + loading))
+    await supervisor.prepare_handover()
+    assert anyio.current_time() - began == pytest.approx(seconds, abs=0.1)
+
+
 @pytest.mark.parametrize(("shutting_down", "departing"), [((), ()), (("n2",), ("n2",)), (("n1", "n2"), ())])
 def test_nodes_that_shut_down_together_keep_replicating(shutting_down, departing):
     nodes = {name: pb.Node(status={"shutdown_boot_id": "boot" * (name in shutting_down)}) for name in ("n1", "n2")}

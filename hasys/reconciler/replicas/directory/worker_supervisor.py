@@ -63,7 +63,7 @@ KILL_GRACE_SECONDS = 3.0
 ABANDON_SECONDS = 1.0
 """The time after which a killed worker that is still blocked on its disk is abandoned."""
 SPARE_WAIT_SECONDS = 2.0
-"""The time that a move waits for the next worker to load."""
+"""The time that a move that nobody has requested waits for the next worker to load."""
 STOP_TIMEOUT_SECONDS = 60.0
 """The time without progress after which a worker that is stopping is killed."""
 _REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ProblemResolved", "ReplicaModified", "WritesDiverged"})
@@ -575,10 +575,12 @@ class WorkerSupervisor:
         deadline = anyio.current_time() + duration_field_seconds(group.spec.failover, "stop_timeout") / 6
         node = self._context.cache.nodes.get(self._context.local.node, pb.Node())
         is_requested = group.status.assignment.operation or node.spec.drained or node.status.shutdown_boot_id
-        with anyio.move_on_after(SPARE_WAIT_SECONDS):
+        with anyio.move_on_after(SPARE_WAIT_SECONDS) as load:
             await self._send_settings()
             await self._spare.load()
         with anyio.CancelScope(deadline=deadline):
+            if is_requested and load.cancelled_caught and not self._end_reason:
+                await self._spare.load()
             while is_requested and self.state is not None and self.state.is_flushing and not self._end_reason:
                 await self._change_event.wait()
 
