@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
-from hasys.directories.protocol import receiver
+from hasys.directories.protocol import primary, receiver
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Written
 from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.messages import Located
 from hasys.directories.protocol.resync_receiver import LocatedObjects
-from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
+from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore, TouchedRange
+from tests.sim.directories.scripted import ScriptedWorld
 from tests.sim.directories.world import Node, run_simulation
 
 
@@ -60,6 +61,21 @@ def test_background_work_may_complete_in_any_order(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(Node, "start_worker", start_with_background)
     monkeypatch.setattr(receiver, "RELEASES_PER_STEP", 1)
+    # As with the real sizes, a failed write is resent in one message. The model does not know a shorter part of it.
+    monkeypatch.setattr(primary, "BLOCK_BYTES", 1 << 20)
     for seed in range(12):
         run_simulation(seed, prepare=lambda world: setattr(world, "write_back", write_back))
     assert calls.keys() == {"Located", "Written", "truncation", "release", "handshake"}
+
+
+def test_truncation_ends_before_its_receiver_becomes_the_primary() -> None:
+    world, events = ScriptedWorld(), list[str]()
+    world.create("file")
+    world.write("file", "abcdefgh")
+    standby, id = world.nodes["n2"].receiver, world.object_id("file")
+    assert standby is not None
+    standby.start_truncation = lambda *_: partial(events.append, "waited")
+    assert not world.submit((TouchedRange(id, 4, 4),), AttributesChanged(id, Attributes(size=4)), id)
+    assert (events, world.read_text("file", "n2")) == ([], "abcdefgh")
+    standby.stop("promoted")
+    assert (events, world.read_text("file", "n2")) == (["waited"], "abcd")
