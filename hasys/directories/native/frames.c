@@ -68,6 +68,20 @@ static PyObject *find_node(Pipe *self, const char *id, PyObject **written)
     return Py_XNewRef(node);
 }
 
+/* A database appends small records to its log, so a write within the page in which the last one ended is not probed.
+   A wrong guess only makes the event loop wait for one read. */
+static int can_write_without_reading(int fd, uint64_t offset, uint64_t size)
+{
+    static struct { int fd; uint64_t page; } recent[64];
+    uint64_t last_page = (offset + size) / PAGE_BYTES;
+    size_t slot = (size_t)fd % (sizeof recent / sizeof *recent);
+    if (recent[slot].fd == fd && recent[slot].page == last_page && offset / PAGE_BYTES == last_page)
+        return 1;
+    recent[slot].fd = (offset + size) % PAGE_BYTES ? fd : -1;
+    recent[slot].page = last_page;
+    return are_partial_pages_cached(fd, offset, size);
+}
+
 /* Apply a write like DiskStore.apply. Return 0 in an uncommon case; the call then had no effect that matters. */
 static int apply_write(Pipe *self, PyObject *session, const char *body, size_t size, uint64_t number)
 {
@@ -79,7 +93,7 @@ static int apply_write(Pipe *self, PyObject *session, const char *body, size_t s
     int result = kind < -1 || fd < -1 ? -1 : 0;
     size -= WRITE_HEADER;
     if (kind == REGULAR_FILE && fd >= 0 && offset <= (uint64_t)INT64_MAX - size
-        && are_partial_pages_cached((int)fd, offset, size)
+        && can_write_without_reading((int)fd, offset, size)
         && pwrite_all((int)fd, body + WRITE_HEADER, size, (off_t)offset) == size) {
         PyObject *mtime = PyLong_FromLongLong((long long)get_be(body + 24, 8));
         result = mtime == NULL || PyDict_SetItem(written, node, mtime) < 0 ? -1 : 1;
