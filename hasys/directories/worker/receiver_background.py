@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
-from hasys.directories.fs import prefetch
+from hasys.directories.fs import freed_ranges, prefetch
 from hasys.directories.fs.deleted_files import LARGE_FILE_BYTES
 from hasys.directories.fs.tree import FILE, Node
 from hasys.directories.fuse.event_loop import Callback, EventLoop
@@ -107,6 +107,8 @@ class ReceiverBackground:
 def _truncate_and_close(fd: int, size: int) -> str:
     """Return the reason if the disk has failed. Any other error recurs when the event loop applies the change."""
     try:
+        with suppress(OSError):
+            freed_ranges.prepare(size, 1 << 63, fd)
         os.ftruncate(fd, size)
     except OSError as error:
         if error.errno in DISK_FAILURE_ERRNOS:
