@@ -99,7 +99,10 @@ class TakeoverModel:
 
     def _fork_history(self, node: Node) -> History:
         state = cells(node.disk.tree)
-        self._common_history.check(state, self._common_history.acked, f"{node.name} takes over without")
+        common, current = self._common_history, self.world.history
+        # The last primary may have made further changes after the quorum was lost, until its worker ended.
+        was_primary = self.world.store.copy_set.writer == node.name and len(current.branches) == len(common.branches)
+        (current if was_primary else common).check(state, common.acked, f"{node.name} takes over without")
         self._fork_count += 1
         self._common_blocks = data_blocks(node.disk.tree)
         fork = History()
