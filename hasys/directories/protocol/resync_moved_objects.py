@@ -24,7 +24,7 @@ class MovedObjects:
         self._objects = objects
         self._held: dict[ObjectId, None] = {}
 
-    def __contains__(self, id: ObjectId) -> bool:
+    def __contains__(self, id: object) -> bool:
         return id in self._held
 
     def hold(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:

@@ -306,6 +306,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
     status = await cluster.status()
     stopping = serving_groups(status) if status.cluster.rival else []
     clock, lasts = asyncio.get_running_loop().time, timeout + _AUTO_RESTART_MARGIN_SECONDS
+    deadline: float
 
     async def wait_until_stopped() -> None:
         nonlocal status, deadline
