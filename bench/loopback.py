@@ -135,7 +135,8 @@ class LoopbackCluster:
         """Make each process free all the memory it can, and wait for the labeled sample of each step."""
         self.request_memory_sample(trim=True)
         deadline = time.monotonic() + TRIM_TIMEOUT_SECONDS
-        while any(not rows or rows[-1]["label"] != "trimmed" for rows in self.memory_samples().values()):
+        # The signal can interrupt an ordinary sample, which is then written last.
+        while any(all(row["label"] != "trimmed" for row in rows) for rows in self.memory_samples().values()):
             if time.monotonic() > deadline:
                 raise RuntimeError("a store did not tell what its memory consists of")
             time.sleep(0.1)
