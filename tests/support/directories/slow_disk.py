@@ -21,6 +21,10 @@ class SlowPrimary:
     env: Environment
     disk: AdjustableDisk
 
+    def pending_reads(self) -> int:
+        """Return the number of reads that this disk has yet to complete."""
+        return int(Path("/sys/block", Path(self.disk.device).name, "inflight").read_text().split()[0])
+
     def drop_pages(self) -> None:
         """Drop the cached data of all files on this disk."""
         self.disk.sync()

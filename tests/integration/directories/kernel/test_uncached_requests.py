@@ -12,7 +12,7 @@ import pytest
 from hasys.directories.fs.allocation import MIN_STEP_BYTES
 from hasys.directories.fs.syscalls import allocate
 from tests.support.directories.environment import NEVER_DROPPED, TIMEOUT_SECONDS, create_environment, wait_until
-from tests.support.directories.slow_disk import SlowPrimary, slow_primary
+from tests.support.directories.slow_disk import slow_primary
 from tests.support.directories.worker_overrides import WITHOUT_TIMERS
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -20,10 +20,6 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 def _bytes_read(task: str) -> int:
     return int(Path(f"/proc/{task}/io").read_text().partition("read_bytes:")[2].split()[0])
-
-
-def _pending_reads(rig: SlowPrimary) -> int:
-    return int(Path("/sys/block", Path(rig.disk.device).name, "inflight").read_text().split()[0])
 
 
 @pytest.mark.parametrize(("fastpath", "write_back"), [("on", ()), ("off", ("data",))])
@@ -83,11 +79,11 @@ def test_other_requests_are_answered_while_the_disk_stands_still(
             for request in requests:
                 rig.drop_pages()
                 rig.empty_caches()
-                wait_until(lambda: not _pending_reads(rig), "no earlier read can be mistaken for that of the request")
+                wait_until(lambda: not rig.pending_reads(), "no earlier read can be mistaken for that of the request")
                 rig.disk.set_speed(latency=1000)
                 try:
                     waiting = clients.submit(request)
-                    wait_until(lambda: _pending_reads(rig) > 0, "the disk is read")
+                    wait_until(lambda: rig.pending_reads() > 0, "the disk is read")
                     assert clients.submit(os.statvfs, node.path).result(TIMEOUT_SECONDS).f_blocks
                     assert not waiting.done()
                 finally:
@@ -105,11 +101,11 @@ def test_lookup_overtakes_an_uncached_one_in_the_same_directory(tmp_path: Path) 
         rig.env.start()
         with (rig.disk.path / "data/flat/cached").open():
             rig.empty_caches()
-            wait_until(lambda: not _pending_reads(rig), "no earlier read can be mistaken for that of the request")
+            wait_until(lambda: not rig.pending_reads(), "no earlier read can be mistaken for that of the request")
             rig.disk.set_speed(latency=1000)
             try:
                 waiting = clients.submit((node.path / "flat/absent").exists)
-                wait_until(lambda: _pending_reads(rig) > 0, "the disk is read")
+                wait_until(lambda: rig.pending_reads() > 0, "the disk is read")
                 assert clients.submit(os.stat, node.path / "flat/cached").result(TIMEOUT_SECONDS).st_size == 3
                 assert not waiting.done()
             finally:
