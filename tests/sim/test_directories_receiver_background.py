@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from hasys.directories.protocol import primary, receiver
+from hasys.directories.protocol import receiver
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Written
 from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.messages import Located
@@ -61,8 +61,6 @@ def test_background_work_may_complete_in_any_order(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(Node, "start_worker", start_with_background)
     monkeypatch.setattr(receiver, "RELEASES_PER_STEP", 1)
-    # As with the real sizes, a failed write is resent in one message. The model does not know a shorter part of it.
-    monkeypatch.setattr(primary, "BLOCK_BYTES", 1 << 20)
     for seed in range(12):
         run_simulation(seed, prepare=lambda world: setattr(world, "write_back", write_back))
     assert calls.keys() == {"Located", "Written", "truncation", "release", "handshake"}

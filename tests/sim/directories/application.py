@@ -147,8 +147,13 @@ class Application:
                 return self._locked.difference_update(ids)
             if isinstance(change, Created):
                 self._cached.add(change.id)
+            before = self.branch.state
             index = self.history.record(self.branch, cells(self.objects.disk.tree))
             if isinstance(change, Written) and self.rng.random() < 0.05:
+                # The range is resent in several messages, so a replica may hold the result of a short write.
+                size = "size", change.id
+                ends = range(change.offset + BLOCK_BYTES, change.offset + len(change.data), BLOCK_BYTES)
+                self.branch.record_partial(index, size, (end for end in ends if end > before.get(size, 0)))
                 return self.primary.resend_range(
                     change.id, change.offset, len(change.data), partial(on_confirmed, index)
                 )

@@ -22,6 +22,7 @@ class Branch:
         self.initial = dict(state)
         self.begin, self.in_sync = begin, in_sync
         self.values: dict[Cell, list[tuple[int, Any]]] = {}
+        self._partial_values: dict[Cell, list[tuple[int, Any]]] = {}
         self.end = 1 << 60
         self.confirmed = False
 
@@ -33,10 +34,15 @@ class Branch:
         self.state = dict(state)
         return changed
 
+    def record_partial(self, index: int, cell: Cell, values: Iterable[Any]) -> None:
+        """Record the values that ``cell`` passes through during change ``index``. Its confirmation rules them out."""
+        self._partial_values.setdefault(cell, []).extend((index, value) for value in values)
+
     def values_since(self, cell: Cell, index: int) -> list[Any]:
         """Return the values that ``cell`` has had since change ``index``."""
         values = self.values.get(cell) or [(self.begin, self.initial.get(cell))]
-        return [value for changed_at, value in values if changed_at >= index] or [values[-1][1]]
+        complete = [value for changed_at, value in values if changed_at >= index] or [values[-1][1]]
+        return complete + [value for changed_at, value in self._partial_values.get(cell, ()) if changed_at > index]
 
 
 class History:
