@@ -102,7 +102,8 @@ static int defer(Requests *self, PyObject *prefetcher, const struct fuse_in_head
     PyObject *readers = borrow_attr(prefetcher, s_readers);
     if (readers == NULL || readers == Py_None)
         return 0;
-    PyObject *deferred = Py_BuildValue("OOy#", self, prefetcher, header, (Py_ssize_t)(sizeof *header + size));
+    PyObject *request = PyBytes_FromStringAndSize((const char *)header, (Py_ssize_t)(sizeof *header + size));
+    PyObject *deferred = Py_BuildValue("OON", self, prefetcher, request);
     PyObject *resume = deferred == NULL ? NULL : PyCFunction_New(&resume_method, deferred);
     PyObject *on_done = resume == NULL ? NULL : PyCFunction_New(&on_prefetched_method, resume);
     int status = on_done == NULL ? -1

@@ -305,7 +305,8 @@ static int log_intent(Requests *self, const struct fuse_in_header *header, size_
     int is_name_unknown = is_attr_same(node, s_parent, Py_None);
     if (is_name_unknown)
         return is_name_unknown < 0 ? -1 : 0;
-    PyObject *state = Py_BuildValue("Oy#", self, header, (Py_ssize_t)(sizeof *header + body_size));
+    PyObject *request = PyBytes_FromStringAndSize((const char *)header, (Py_ssize_t)(sizeof *header + body_size));
+    PyObject *state = Py_BuildValue("ON", self, request);
     PyObject *resume = state == NULL ? NULL : PyCFunction_New(&callback, state);
     PyObject *result = resume == NULL ? NULL : PyObject_CallMethod(self->primary, "before_write", "OKIO", id,
                                                                    (unsigned long long)in->offset, in->size, resume);
