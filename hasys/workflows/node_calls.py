@@ -129,7 +129,12 @@ async def _run(
     cluster: Client, spec: pb.OperationSpec, timeout: float, margin: float = TIMEOUT_MARGIN_SECONDS
 ) -> pb.OperationStatus:
     spec.MergeFrom(pb.OperationSpec(type=pb.OperationSpec.Run, timeout=duration(timeout), wants_reply=True))
-    return (await run_operation(cluster, spec, timeout + margin)).status
+    return (await run_operation(cluster, spec, timeout + margin, measure_progress=step_progress)).status
+
+
+def step_progress(operation: pb.Operation) -> int:
+    """Return a number that increases while a long step makes progress."""
+    return operation.status.run.progress_seconds
 
 
 async def reachable_servers(cluster: Client) -> list[str]:

@@ -87,6 +87,8 @@ async def run_operation(
     timeout: float,
     on_update: Callable[[pb.Operation], None] = lambda _: None,
     on_progress: ProgressCallback = ignore_progress,
+    *,
+    measure_progress: Callable[[pb.Operation], int] = lambda _: 0,
 ) -> pb.Operation:
     """Create an operation, wait until it has finished, and return it.
 
@@ -96,7 +98,7 @@ async def run_operation(
 
     ``on_update`` receives the operation whenever its progress message changes. The time in which it waits for
     scheduled jobs does not count towards ``timeout``. An ``IdleTimeout`` begins again whenever a long start or stop
-    makes progress, which ``on_progress`` receives. The progress of a long node step begins any timeout again.
+    makes progress, which ``on_progress`` receives. Any timeout begins again when ``measure_progress`` increases.
     """
     latest = await cluster.create_operation(spec)
 
@@ -109,13 +111,13 @@ async def run_operation(
         async for response in cluster.watch(["Operation"], spec.group):
             for change in response.changes:
                 if change.object.operation.metadata.name == name:
-                    progress, latest = latest.status.run.progress_seconds, change.object.operation
+                    progress, latest = measure_progress(latest), change.object.operation
                     if latest.status.state in _FINAL_STATES:
                         return latest
                     if latest.status.message not in ("", previous_message):
                         on_update(latest)
                     previous_message = latest.status.message
-                    if latest.status.run.progress_seconds > progress and not deadline.expired():
+                    if measure_progress(latest) > progress and not deadline.expired():
                         deadline.reschedule(asyncio.get_running_loop().time() + timeout)
                     if bool(latest.status.job_wait_until) != was_waiting and not deadline.expired():
                         was_waiting = not was_waiting

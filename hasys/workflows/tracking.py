@@ -30,6 +30,7 @@ from hasys.util.cancellation import finish_despite_cancellation
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import step_progress
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -160,7 +161,7 @@ async def wait_for_abandoned_steps(cluster: Client, texts: Collection[str], time
         operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
         pending = (item for item in operations if item.status.state not in ("Succeeded", "Failed"))
         steps = [item for item in pending if any(text in shlex.join(item.spec.command) for text in texts)]
-        previous, progress = progress, sum(item.status.run.progress_seconds for item in steps)
+        previous, progress = progress, sum(map(step_progress, steps))
         if progress > previous:
             attempts.end_in(timeout)
         nodes = {item.spec.node for item in steps}
