@@ -13,6 +13,7 @@ import time
 from contextlib import suppress
 
 from hasys.directories.storage.disk_progress import DiskStatistics, read_statistics
+from hasys.util.waiting import Attempts
 
 MAX_WAIT_SECONDS = 0.03
 """A shorter queue is left alone, because a disk with a high latency needs it for its throughput."""
@@ -43,10 +44,13 @@ class DiskQueueLimiter:
     def _watch_queue(self) -> None:
         number = os.stat(self._path).st_dev
         device = f"{os.major(number)}:{os.minor(number)}"
-        while time.monotonic() < self._deadline and (before := read_statistics(device)):
-            time.sleep(MAX_WAIT_SECONDS)
-            if (after := read_statistics(device)) and is_queue_long(before, after):
+        before: DiskStatistics | None = None
+        for _ in (attempts := Attempts(0, MAX_WAIT_SECONDS)):
+            if before and (after := read_statistics(device)) and is_queue_long(before, after):
                 self._read_until_fast()
+            if not (before := read_statistics(device)):
+                return
+            attempts.end_in(self._deadline - time.monotonic())
 
     def _read_until_fast(self) -> None:
         fd = os.open(self._path, os.O_RDONLY | os.O_DIRECT | os.O_NOATIME | os.O_CLOEXEC)

@@ -12,6 +12,7 @@ import pytest
 from hasys.directories.storage import disk_queue
 from hasys.directories.storage.disk_progress import DiskStatistics
 from hasys.directories.storage.disk_queue import DiskQueueLimiter, is_queue_long
+from hasys.util import waiting
 
 
 @pytest.mark.parametrize(
@@ -36,7 +37,8 @@ def test_limiter_reads_only_while_the_queue_is_long(
     system.open, system.close, system.preadv = Mock(), Mock(), lambda *_: elapsed.append(remaining.pop(0))
     monkeypatch.setattr(disk_queue, "os", system)
     monkeypatch.setattr(disk_queue, "threading", Mock())
-    monkeypatch.setattr(disk_queue, "time", SimpleNamespace(monotonic=lambda: sum(elapsed), sleep=elapsed.append))
+    monkeypatch.setattr(disk_queue, "time", SimpleNamespace(monotonic=lambda: sum(elapsed)))
+    monkeypatch.setattr(waiting, "clock", SimpleNamespace(now=lambda: sum(elapsed), sleep=elapsed.append))
     monkeypatch.setattr(disk_queue, "read_statistics", lambda _: DiskStatistics(7, queued if remaining else 0, 0))
     limiter = DiskQueueLimiter(str(tmp_path))
     limiter.run_for(1.0)
