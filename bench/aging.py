@@ -135,7 +135,7 @@ def main() -> int:
     if unmet := missing():
         parser.error(unmet)
     print(describe_host())
-    samples = []
+    samples, reported = [], set[int]()
     with Lab() as lab:
         cluster = Cluster(lab, profile=options.profile)
         cluster.start()
@@ -146,13 +146,18 @@ def main() -> int:
             run_round(cluster, service, cuts_power=number % 2 == 0)
             samples.append(take_sample(cluster))
             print(f"{time.strftime('%T')} round {number}", file=sys.stderr)
+            active = settle(cluster, service)
+            if newly_lost := service.missing(active) - reported:
+                reported |= newly_lost
+                print(f"round {number}: {active} lacks the acknowledged writes {sorted(newly_lost)}")
+                print(cluster.hasys("events", "--limit", "100"), cluster.diagnostics(), sep="\n")
             if options.json:
                 options.json.write_text(json.dumps(samples))
         lost = service.missing(settle(cluster, service))
         print(f"{len(service.acknowledged())} acknowledged writes, {len(lost)} lost")
     rows = summarize(samples)
     print(format_table(("minimum in quarter", "1", "2", "3", "4", ""), rows))
-    return int(bool(lost) or any(row[-1] in ("GROWS", "DIED") for row in rows))
+    return int(bool(lost or reported) or any(row[-1] in ("GROWS", "DIED") for row in rows))
 
 
 if __name__ == "__main__":
