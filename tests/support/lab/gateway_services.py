@@ -104,7 +104,13 @@ class DirectoryService(Service):
         cluster.lab.on_close(self.client.close)
 
     def stored(self, node: str) -> set[int]:
-        return _parse_numbers([(self.cluster.machine(node).disk / "srv/journal").read_text()])
+        return journal.parse(self._read_journal(node))[0]
+
+    def count_torn_records(self, node: str) -> int:
+        return len(journal.parse(self._read_journal(node))[1])
+
+    def _read_journal(self, node: str) -> bytes:
+        return (self.cluster.machine(node).disk / "srv/journal").read_bytes()
 
     def quarantine_entries(self, node: str) -> list[Path]:
         return sorted(self.cluster.machine(node).disk.glob("srv/.hasys/kept-*/**/*journal"))

@@ -5,6 +5,7 @@ Usage: ``python -m tests.support.lab.journal RECORD ADDRESS``, which runs the cl
 
 from __future__ import annotations
 
+import mmap
 import select
 import socket
 import sys
@@ -15,6 +16,8 @@ from hasys.lab.records import Pacer, Recorder, be_punctual
 
 PORT = 7000
 PERIOD_SECONDS = 0.01
+RECORD_BYTES = 61
+"""The size of a record, which is padded on the left. It is a prime, so that records cross pages at every position."""
 SERVER_SCRIPT = f"""
 import os, socket, sys
 journal = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640)
@@ -22,12 +25,31 @@ server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 server.bind((sys.argv[2], {PORT}))
 while True:
     line, client = server.recvfrom(32)
-    os.write(journal, line)
+    if os.write(journal, line.rjust({RECORD_BYTES})) != {RECORD_BYTES}:
+        sys.exit("short write")
     if int(line) % 10 == 0:
         os.fsync(journal)
     server.sendto(line, client)
 """
 """The server. Its arguments are the path of the journal and the address to listen on."""
+
+
+def parse(content: bytes) -> tuple[set[int], list[int]]:
+    """Return the numbers in a journal, and the offsets at which torn records end.
+
+    The kernel divides a write at a page boundary, and a server that dies there leaves the start of a record that it
+    never acknowledged. The next record follows on the same line. Raises ``ValueError`` for any other damage.
+    """
+    numbers, tears, end = set(), [], 0
+    for line in content.split(b"\n")[:-1]:
+        end += len(line) + 1
+        start = end - RECORD_BYTES
+        if len(line) + 1 != RECORD_BYTES:
+            if not RECORD_BYTES <= len(line) < 2 * RECORD_BYTES - 1 or start % mmap.PAGESIZE or b"\0" in line:
+                raise ValueError(f"the journal is damaged before offset {end}: {line!r}")
+            tears.append(start)
+        numbers.add(int(content[start:end]))
+    return numbers, tears
 
 
 def run_client(recorder: Recorder, address: str) -> None:
