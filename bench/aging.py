@@ -16,17 +16,19 @@ from pathlib import Path
 
 import psutil
 
+from bench import histories
 from bench.failover import describe_host, format_table
 from bench.gateway import SERVICES
 from hasys.lab.lab import missing
 from hasys.lab.machine import Machine
 from hasys.model.timing import PROFILES
-from tests.support.lab.gateway_services import WAIT_SECONDS, Service
+from tests.support.lab.gateway_services import WAIT_SECONDS, DirectoryService, Service
 from tests.support.lab.instrumented import Cluster, Lab
 
 VICTIM = "n2"
 """The only node that fails. A reboot would hide a leak, and so would a fence, which restarts the agent."""
 SWITCHOVERS_PER_ROUND = 5
+FILL_SECONDS = 600.0
 WORKER = "hasys.directories"
 ROLES = ("node", "witness", "store", "guard", "agent", WORKER)
 TOLERANCES = {"MiB": 1.0, "descriptors": 2, "threads": 2, "entries": 2}
@@ -53,7 +55,8 @@ def measure_machine(machine: Machine, state: Path) -> Iterator[tuple[str, float]
     for role in ROLES:
         for pid in machine.processes(role)[:1]:
             process = psutil.Process(pid)
-            yield f"{role} MiB", process.memory_info().rss / 2**20
+            memory = process.memory_info()
+            yield f"{role} MiB", (memory.rss - memory.shared) / 2**20  # The kernel evicts and reloads mapped files.
             yield f"{role} descriptors", process.num_fds()
             yield f"{role} threads", process.num_threads()
             yield f"{role} pid", pid
@@ -142,6 +145,8 @@ def main() -> int:
         cluster.wait_ready(WAIT_SECONDS)
         service = SERVICES[options.service](cluster)
         settle(cluster, service)
+        fill = (sys.executable, "-m", histories.__name__, str(cluster.client_settings), service.group)
+        lab.client.run("env", "-C", str(Path(__file__).parents[1]), *fill, timeout=FILL_SECONDS)
         for number in range(1, options.rounds + 1):
             run_round(cluster, service, cuts_power=number % 2 == 0)
             samples.append(take_sample(cluster))
@@ -155,6 +160,8 @@ def main() -> int:
                 options.json.write_text(json.dumps(samples))
         lost = service.missing(settle(cluster, service))
         print(f"{len(service.acknowledged())} acknowledged writes, {len(lost)} lost")
+        if isinstance(service, DirectoryService):
+            print(f"{service.count_torn_records(active)} unacknowledged writes were cut off at a page boundary")
     rows = summarize(samples)
     print(format_table(("minimum in quarter", "1", "2", "3", "4", ""), rows))
     return int(bool(lost or reported) or any(row[-1] in ("GROWS", "DIED") for row in rows))

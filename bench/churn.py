@@ -24,10 +24,10 @@ import time
 from pathlib import Path
 from typing import Any
 
+from bench.histories import MAX_CHANGES, MAX_OPERATIONS, fill_events
 from bench.loopback import LoopbackCluster
 from hasys.api.client import Client, load_context
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
 
@@ -46,8 +46,6 @@ GROWTH_THRESHOLD = 200
 """A type is reported if its instance count grows by more than this."""
 MEMORY_FIELDS = ("rss", "pss", "used", "free", "mapped", "blocks", "objects")
 """The fields of a memory sample that are summarized. ``bench/inside.py`` describes them."""
-MAX_EVENTS, MAX_OPERATIONS, MAX_CHANGES = 5_000, 1_000, 20_000
-"""The capacities of the store's bounded histories."""
 
 
 def make_application(group: int, number: int, generation: int) -> pb.Object:
@@ -80,9 +78,7 @@ async def request_operation(client: Client, group: int, generation: int, counts:
 async def fill_histories(client: Client, counts: dict[str, int]) -> None:
     """Fill every bounded history of the store to its capacity."""
     await client.apply([make_group(group) for group in range(GROUPS)])
-    for _ in range(MAX_EVENTS // 100):
-        events = [pb.Event(type="Normal", reason="Churn", message=PADDING[:100], time=now()) for _ in range(100)]
-        await client.report("n1", events=events)
+    await fill_events(client)
 
     async def request_operations(group: int) -> None:
         for number in range(MAX_OPERATIONS // GROUPS + 1):
