@@ -257,6 +257,12 @@ COMMANDS = {
         msg("help_summary.approve", "Review and run a task requested in the web manager."),
         _OPERATE,
     ),
+    "data": LazyCommand(
+        "hasys.cli.commands.data",
+        "data",
+        msg("help_summary.data", "Back up and restore the data of a group."),
+        _DATA,
+    ),
     "postgresql": LazyCommand(
         "hasys.cli.commands.postgresql",
         "postgresql",
