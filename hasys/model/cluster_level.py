@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+BACKUPS = 33
+"""Groups can be backed up with restic, and restored."""
 LARGE_DATA = 32
 """The cluster supports the features for large data that levels.md lists."""
 APPLICATIONS = 31
@@ -100,7 +102,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = LARGE_DATA
+HIGHEST_FEATURE_LEVEL = BACKUPS
 """The highest level of a feature or an operation type in this module."""
 
 

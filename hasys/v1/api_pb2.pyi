@@ -279,11 +279,32 @@ class TaskSpec(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class SecretsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TITLE_FIELD_NUMBER: _builtins.int
     ARGUMENTS_FIELD_NUMBER: _builtins.int
     INPUT_FIELD_NUMBER: _builtins.int
     FILES_FIELD_NUMBER: _builtins.int
     LANGUAGE_FIELD_NUMBER: _builtins.int
+    SECRETS_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """The requester's description of the task."""
     input: _builtins.str
@@ -298,6 +319,12 @@ class TaskSpec(_message.Message):
     def files(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
         """Files for the working directory, by name. They are deleted when the task ends."""
 
+    @_builtins.property
+    def secrets(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
+        """The content for --passphrase-file and --secret-file of `hasys data`, by the option's name without the leading dashes.
+        The node keeps the values only in memory, and returns them empty.
+        """
+
     def __init__(
         self,
         *,
@@ -306,10 +333,11 @@ class TaskSpec(_message.Message):
         input: _builtins.str = ...,
         files: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
         language: _builtins.str = ...,
+        secrets: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "files", b"files", "input", b"input", "language", b"language", "title", b"title"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "files", b"files", "input", b"input", "language", b"language", "secrets", b"secrets", "title", b"title"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1223,6 +1251,27 @@ class ReportRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class BackupsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> _objects_pb2.GroupBackupStatus: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _objects_pb2.GroupBackupStatus | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NODE_FIELD_NUMBER: _builtins.int
     STATUSES_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
@@ -1235,6 +1284,7 @@ class ReportRequest(_message.Message):
     CERTIFICATE_ENDS_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
     DRILLS_FIELD_NUMBER: _builtins.int
+    BACKUPS_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     session: _builtins.str
     """Identifies the reporter's process, because another process may use another clock."""
@@ -1268,6 +1318,10 @@ class ReportRequest(_message.Message):
     def drills(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.DrillReport]:
         """The drills that have finished."""
 
+    @_builtins.property
+    def backups(self) -> _containers.MessageMap[_builtins.str, _objects_pb2.GroupBackupStatus]:
+        """By the name of the group."""
+
     def __init__(
         self,
         *,
@@ -1283,10 +1337,11 @@ class ReportRequest(_message.Message):
         certificate_ends: _timestamp_pb2.Timestamp | None = ...,
         copies: _abc.Iterable[Global___CopyReport] | None = ...,
         drills: _abc.Iterable[_objects_pb2.DrillReport] | None = ...,
+        backups: _abc.Mapping[_builtins.str, _objects_pb2.GroupBackupStatus] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "patience", b"patience", "sent", b"sent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2826,6 +2881,7 @@ class GroupView(_message.Message):
     LABELS_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     DRILL_OVERDUE_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
     PROOF_FIELD_NUMBER: _builtins.int
     DIFFERENCES_FIELD_NUMBER: _builtins.int
     ONLY_DIFFERENCES_FIELD_NUMBER: _builtins.int
@@ -2907,6 +2963,10 @@ class GroupView(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def backup(self) -> Global___GroupBackupView:
+        """Present if the group has the field `backup`."""
+
+    @_builtins.property
     def proof(self) -> Global___ProofView:
         """Present if a monitor of the group has the field `proof`."""
 
@@ -2954,6 +3014,7 @@ class GroupView(_message.Message):
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         drill: _objects_pb2.DrillReport | None = ...,
         drill_overdue: _builtins.bool = ...,
+        backup: Global___GroupBackupView | None = ...,
         proof: Global___ProofView | None = ...,
         differences: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         only_differences: _builtins.bool = ...,
@@ -2966,13 +3027,55 @@ class GroupView(_message.Message):
         adoption: Global___AdoptionView | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupView: _TypeAlias = GroupView  # noqa: Y015
+
+@_typing.final
+class GroupBackupView(_message.Message):
+    """Describes the backups of a group."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPEC_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    OVERDUE_FIELD_NUMBER: _builtins.int
+    NOT_COVERED_FIELD_NUMBER: _builtins.int
+    DIRECTORIES_FIELD_NUMBER: _builtins.int
+    overdue: _builtins.bool
+    """A scheduled backup is late. Unlike status.overdue, this needs no report of a node."""
+    @_builtins.property
+    def spec(self) -> _objects_pb2.GroupBackup: ...
+    @_builtins.property
+    def status(self) -> _objects_pb2.GroupBackupStatus: ...
+    @_builtins.property
+    def not_covered(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The paths and the resources (Kind/name) with data that no backup contains."""
+
+    @_builtins.property
+    def directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The paths of the replicated directories."""
+
+    def __init__(
+        self,
+        *,
+        spec: _objects_pb2.GroupBackup | None = ...,
+        status: _objects_pb2.GroupBackupStatus | None = ...,
+        overdue: _builtins.bool = ...,
+        not_covered: _abc.Iterable[_builtins.str] | None = ...,
+        directories: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec", "status", b"status"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "not_covered", b"not_covered", "overdue", b"overdue", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupBackupView: _TypeAlias = GroupBackupView  # noqa: Y015
 
 @_typing.final
 class ProofView(_message.Message):

@@ -357,6 +357,7 @@ class GroupSpec(_message.Message):
     PLACEMENT_FIELD_NUMBER: _builtins.int
     LOCAL_PATHS_FIELD_NUMBER: _builtins.int
     LOCAL_UNITS_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
     mode: Global___GroupSpec.Mode.ValueType
     """Mirror: one node runs the group. Farm: all of its nodes run it and share the clients."""
     @_builtins.property
@@ -395,6 +396,10 @@ class GroupSpec(_message.Message):
     def local_units(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The local services that the group may use although they do not move with it."""
 
+    @_builtins.property
+    def backup(self) -> Global___GroupBackup:
+        """Backs up the group's directories and settings with restic. If absent, the stored value is kept. {} removes it."""
+
     def __init__(
         self,
         *,
@@ -409,14 +414,170 @@ class GroupSpec(_message.Message):
         placement: Global___GroupPlacement | None = ...,
         local_paths: _abc.Iterable[_builtins.str] | None = ...,
         local_units: _abc.Iterable[_builtins.str] | None = ...,
+        backup: Global___GroupBackup | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "module", b"module", "network", b"network", "placement", b"placement"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "drill", b"drill", "failover", b"failover", "farm", b"farm", "module", b"module", "network", b"network", "placement", b"placement"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "local_paths", b"local_paths", "local_units", b"local_units", "mode", b"mode", "module", b"module", "needs", b"needs", "network", b"network", "nodes", b"nodes", "placement", b"placement"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "drill", b"drill", "failover", b"failover", "farm", b"farm", "local_paths", b"local_paths", "local_units", b"local_units", "mode", b"mode", "module", b"module", "needs", b"needs", "network", b"network", "nodes", b"nodes", "placement", b"placement"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupSpec: _TypeAlias = GroupSpec  # noqa: Y015
+
+@_typing.final
+class GroupBackup(_message.Message):
+    """Defines where and how often a group is backed up. "hasys data backup" sets it up. From cluster level 33."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPOSITORY_FIELD_NUMBER: _builtins.int
+    SECRETS_FIELD_NUMBER: _builtins.int
+    EVERY_FIELD_NUMBER: _builtins.int
+    KEEP_FIELD_NUMBER: _builtins.int
+    APPEND_ONLY_FIELD_NUMBER: _builtins.int
+    repository: _builtins.str
+    """A directory that all nodes share, or a location that begins with sftp:, s3: or rest:. If absent, the stored value is kept."""
+    secrets: _builtins.str
+    """The name under which the nodes keep the passphrase and the credentials. If absent, the stored value is kept."""
+    append_only: _builtins.bool
+    """The repository refuses deletions, so hasys deletes no backup."""
+    @_builtins.property
+    def every(self) -> _duration_pb2.Duration:
+        """The interval between backups. With 0s, hasys starts no backup by itself."""
+
+    @_builtins.property
+    def keep(self) -> _duration_pb2.Duration:
+        """The age at which a backup is deleted."""
+
+    def __init__(
+        self,
+        *,
+        repository: _builtins.str = ...,
+        secrets: _builtins.str = ...,
+        every: _duration_pb2.Duration | None = ...,
+        keep: _duration_pb2.Duration | None = ...,
+        append_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["every", b"every", "keep", b"keep"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_only", b"append_only", "every", b"every", "keep", b"keep", "repository", b"repository", "secrets", b"secrets"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupBackup: _TypeAlias = GroupBackup  # noqa: Y015
+
+@_typing.final
+class GroupBackupStatus(_message.Message):
+    """Describes the backups of a group, as the node that takes them last saw them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPOSITORY_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    BACKUPS_FIELD_NUMBER: _builtins.int
+    BACKUP_COUNT_FIELD_NUMBER: _builtins.int
+    RUNNING_FIELD_NUMBER: _builtins.int
+    NEXT_DUE_FIELD_NUMBER: _builtins.int
+    OVERDUE_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
+    WARNING_FIELD_NUMBER: _builtins.int
+    CHECKED_FIELD_NUMBER: _builtins.int
+    NOTES_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    repository: _builtins.str
+    """The repository to which this report refers."""
+    node: _builtins.str
+    backup_count: _builtins.int
+    """The number of the group's backups in the repository."""
+    running: _builtins.bool
+    overdue: _builtins.bool
+    failure: _builtins.str
+    """Why the last backup failed. Empty if it succeeded."""
+    warning: _builtins.str
+    """Why the last check of the repository, or the deletion of old backups, failed."""
+    notes: _builtins.str
+    """What the last backup lacks of the group's settings and software."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def backups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupBackupInfo]:
+        """Oldest first: the oldest backup, those on both sides of the last mass change, and the 24 newest ones."""
+
+    @_builtins.property
+    def next_due(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def checked(self) -> _timestamp_pb2.Timestamp:
+        """When the repository last passed its check."""
+
+    def __init__(
+        self,
+        *,
+        repository: _builtins.str = ...,
+        node: _builtins.str = ...,
+        backups: _abc.Iterable[Global___GroupBackupInfo] | None = ...,
+        backup_count: _builtins.int = ...,
+        running: _builtins.bool = ...,
+        next_due: _timestamp_pb2.Timestamp | None = ...,
+        overdue: _builtins.bool = ...,
+        failure: _builtins.str = ...,
+        warning: _builtins.str = ...,
+        checked: _timestamp_pb2.Timestamp | None = ...,
+        notes: _builtins.str = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["checked", b"checked", "next_due", b"next_due"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup_count", b"backup_count", "backups", b"backups", "checked", b"checked", "codes", b"codes", "failure", b"failure", "next_due", b"next_due", "node", b"node", "notes", b"notes", "overdue", b"overdue", "repository", b"repository", "running", b"running", "warning", b"warning"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupBackupStatus: _TypeAlias = GroupBackupStatus  # noqa: Y015
+
+@_typing.final
+class GroupBackupInfo(_message.Message):
+    """Describes one backup of a group, which is a snapshot in restic."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    TIME_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    FILES_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    CHANGED_SHARE_FIELD_NUMBER: _builtins.int
+    MASS_CHANGE_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    node: _builtins.str
+    files: _builtins.int
+    size_bytes: _builtins.int
+    changed_share: _builtins.float
+    """The share of the previous backup's files that were changed or removed, from 0 to 1. Estimated for large directories."""
+    mass_change: _builtins.bool
+    """Unusually many files were overwritten, renamed or removed since the previous backup."""
+    reason: _builtins.str
+    """scheduled | requested | undo (taken before a restore)"""
+    @_builtins.property
+    def time(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        time: _timestamp_pb2.Timestamp | None = ...,
+        node: _builtins.str = ...,
+        files: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        changed_share: _builtins.float = ...,
+        mass_change: _builtins.bool = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_share", b"changed_share", "files", b"files", "id", b"id", "mass_change", b"mass_change", "node", b"node", "reason", b"reason", "size_bytes", b"size_bytes", "time", b"time"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupBackupInfo: _TypeAlias = GroupBackupInfo  # noqa: Y015
 
 @_typing.final
 class GroupPlacement(_message.Message):
@@ -1003,6 +1164,7 @@ class GroupStatus(_message.Message):
     STUCK_FIELD_NUMBER: _builtins.int
     PLACEMENT_WAIT_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
     DESTINATION_FIELD_NUMBER: _builtins.int
     DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
@@ -1071,6 +1233,10 @@ class GroupStatus(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def backup(self) -> Global___GroupBackupStatus:
+        """From cluster level 33."""
+
+    @_builtins.property
     def adoption(self) -> Global___Adoption:
         """Present if "hasys adopt" created the group."""
 
@@ -1100,6 +1266,7 @@ class GroupStatus(_message.Message):
         stuck: _builtins.bool = ...,
         placement_wait: _builtins.str = ...,
         drill: Global___DrillReport | None = ...,
+        backup: Global___GroupBackupStatus | None = ...,
         destination: _builtins.str = ...,
         destination_until: _builtins.int = ...,
         adoption: Global___Adoption | None = ...,
@@ -1107,9 +1274,9 @@ class GroupStatus(_message.Message):
         comparison: Global___Comparison | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__loss_accepted_epoch: _TypeAlias = _typing.Literal["loss_accepted_epoch"]  # noqa: Y015
     _WhichOneofArgType__loss_accepted_epoch: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch"]  # noqa: Y015

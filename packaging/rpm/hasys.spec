@@ -17,7 +17,7 @@ Requires: libc.so.6(GLIBC_2.28)(64bit), libgcc_s.so.1()(64bit), libstdc++.so.6()
 Requires: libnftables.so.1()(64bit), libz.so.1()(64bit), util-linux
 # Without this hint, dnf prefers hasys-python to the distribution's Python if a repository offers both.
 Suggests: (python(abi) >= 3.11)
-Recommends: iproute, kmod, nftables, systemd
+Recommends: iproute, kmod, nftables, restic, systemd
 
 %description
 Two servers and a witness agree through Raft on what should run and where. A

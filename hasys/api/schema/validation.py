@@ -12,6 +12,7 @@ from hasys.api.schema import (
     farm_expansion,
     fencing_validation,
     field_rules,
+    group_backups,
     group_dependencies,
     group_placement,
     monitor_validation,
@@ -121,6 +122,8 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[field_rules.Proble
             requested_timing(message.spec)
         except InvalidTiming as e:
             yield f"spec.{e.field}", str(e)
+    elif isinstance(message, pb.Group):
+        yield from group_backups.check(message.spec)
     elif isinstance(message, pb.Access):
         yield from user_roles.check(message)
     elif isinstance(message, pb.Fencing):

@@ -125,6 +125,8 @@ def plan_report_mutations(
         for group in () if drill.from_backup else drill.groups:
             if request.node in _group_node_names(group, machine):
                 _update_proofs(mutations, group, partial(proof_updates.record_drill, report=drill), machine)
+    for group, backup in request.backups.items():
+        mutations += _backup_mutations(request.node, group, backup, machine)
     node = machine.get(Ref("Node", "", request.node))
     if request.HasField("certificate_ends") and node is not None:
         new = copy_object(node)
@@ -365,6 +367,21 @@ def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMach
             new.group.status.drill.CopyFrom(report)
             _sanitize_reported_messages(new.group.status.drill, new)
             yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
+
+
+def _backup_mutations(
+    node: str, group: str, status: pb.GroupBackupStatus, machine: ClusterStateMachine
+) -> Iterator[store_pb2.Mutation]:
+    """Yield the mutation that records a changed status of the group's present repository."""
+    old = machine.get(Ref("Group", "", group))
+    if old is None or not old.group.spec.HasField("backup") or node not in _group_node_names(group, machine):
+        return
+    new = copy_object(old)
+    new.group.status.backup.CopyFrom(status)
+    new.group.status.backup.node = node
+    _sanitize_reported_messages(new.group.status.backup, new)
+    if new != old and status.repository == old.group.spec.backup.repository:
+        yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
 
 
 def _with_status_if_changed(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:

@@ -8,6 +8,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import TypeVar
 
+from hasys.api.schema import group_backups
 from hasys.api.schema.cluster_timing import complete_timing
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
@@ -202,6 +203,8 @@ class ResourcesService:
             elif obj.group.status.HasField("adoption"):
                 obj.group.status.ClearField("adoption")
             keep_stored_content(obj, self._machine)
+            if obj.HasField("group"):
+                group_backups.keep_stored_settings(obj.group.spec, self._machine.group(obj.group.metadata.name))
             fill_defaults(obj)
             if (resource := unwrap_resource(obj)) is not None:
                 before = self._machine.get(ref_of(obj))
@@ -248,6 +251,11 @@ class ResourcesService:
         pruned = self._refs_to_prune(request) if request.prune else []
         faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
         faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
+        faults = faults or [
+            Fault(ref_of(obj), *problem)
+            for obj in request.objects
+            for problem in group_backups.check_completed(obj.group)
+        ]
         for policy in cluster_policy.applicable_policies(self._policy):
             faults = faults or list(
                 check_two_node_replication(request.objects, self._machine, policy, self._machine.cluster_level)
@@ -564,6 +572,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
             return msg("feature.admin_ceiling", "the ceiling admin"), cluster_level.ADMIN_CEILING
         case "Fencing" if obj.fencing.spec.levels:
             return msg("feature.fencing_levels", "fencing in levels"), cluster_level.MIGRATION_LEVEL
+        case "Group" if obj.group.spec.HasField("backup"):
+            return msg("feature.group_backup", "the backup of a group"), cluster_level.BACKUPS
         case "Group" if obj.group.spec.local_paths or obj.group.spec.local_units:
             return msg("feature.local_paths", "a group with localPaths or localUnits"), cluster_level.APPLICATIONS
         case "Group" if obj.group.spec.HasField("placement"):

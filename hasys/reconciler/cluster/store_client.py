@@ -180,6 +180,11 @@ class StoreClient:
         path = "/hasys.v1.Adoptions/Report"
         await self._client.call(path, request, api_pb2.ReportAdoptionResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
+    async def report_backups(self, group: str, status: pb.GroupBackupStatus) -> None:
+        """Store the status of a group's backups. Raises ``HasysError``."""
+        path, request = "/hasys.v1.Resources/Report", api_pb2.ReportRequest(node=self._node, backups={group: status})
+        await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
+
     async def save_file(self, request: api_pb2.SaveFileRequest) -> None:
         """Save a file in the store. See :meth:`Client.save_file`."""
         await self._client.save_file(request)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import differences, proofs, protobuf_time_conversion
+from hasys.api.schema import differences, group_backups, proofs, protobuf_time_conversion
 from hasys.api.schema.adoption_view import summarize_adoption
 from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
@@ -138,7 +138,12 @@ class StatusBuilder:
                 continue  # reported as part of its farm
             overrun, instances = self._post_lease_active_time(name), farm_status.instances_affecting_status(name, view)
             inputs = GroupStatusInputs(
-                overrun, planned.get(name, ()), instances, _is_drill_overdue(obj.group), status.is_full
+                overrun,
+                planned.get(name, ()),
+                instances,
+                _is_drill_overdue(obj.group),
+                status.is_full,
+                group_backups.is_overdue(obj.group, protobuf_time_conversion.now().seconds),
             )
             response.groups.append(self._cache.get(obj.group, view, inputs, cache_key))
             yield
@@ -301,6 +306,16 @@ class StatusBuilder:
         result.guard.lag.CopyFrom(_rounded_duration(facts.health.lag))
 
     # ------------------------------------------------------------ groups
+    def _backup_view(self, group: pb.Group, inputs: GroupStatusInputs) -> api.GroupBackupView:
+        members = self._machine.members_of(group.metadata.name).values()
+        return api.GroupBackupView(
+            spec=group.spec.backup,
+            status=group_backups.current_status(group),
+            overdue=inputs.backup_overdue,
+            not_covered=group_backups.list_uncovered(group, filter(None, map(unwrap_resource, members))),
+            directories=sorted(filter(None, (obj.replicated_directory.spec.path for obj in members))),
+        )
+
     def _group_status(self, group: pb.Group, view: ClusterView | None, inputs: GroupStatusInputs) -> api.GroupView:
         overrun, planned = inputs.overrun, inputs.planned
         spec, status = group.spec, group.status
@@ -317,6 +332,7 @@ class StatusBuilder:
             paused_until=status.paused_until if status.HasField("paused_until") else None,
             drill=status.drill if status.HasField("drill") else None,
             drill_overdue=inputs.drill_overdue,
+            backup=self._backup_view(group, inputs) if spec.HasField("backup") else None,
             adoption=summarize_adoption(status.adoption),
             planned=[
                 api.PlannedView(

@@ -42,6 +42,7 @@ class GroupStatusInputs(NamedTuple):
     """Whether a scheduled drill is overdue."""
     store_full: bool = False
     """Whether the store accepts no writes."""
+    backup_overdue: bool = False
 
 
 class _CacheEntry(NamedTuple):

@@ -128,6 +128,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Return the values that no other resource may use at the same time, by field. ``check_in_state`` enforces them."""
     mount_point: Callable[[ResourceT], str] | None = None
     """Return the path at which the resource is mounted on one node at a time."""
+    is_backed_up: Callable[[ResourceT], bool] = lambda resource: False
+    """Return whether the data of a resource with replicas or a mount point is backed up when its group is."""
     awaits_release: bool = True
     """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
     has_replicas: bool = False

@@ -101,6 +101,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     level=4,
     feature_level=_required_cluster_level,
     complete_spec=_complete_spec,
+    is_backed_up=lambda database: database.spec.HasField("backup") and not database.spec.backup.read_only,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),

@@ -83,6 +83,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,
+    is_backed_up=lambda directory: True,
     editable=("compareEvery", "compareHours", "compareLimit", "joinLimit"),
     can_freeze=lambda resource: True,
     columns=(

@@ -1,0 +1,97 @@
+"""The rules for the backup settings of a group, and what they mean for its nodes and its data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from hasys.api.schema.field_rules import Problem
+from hasys.api.schema.kinds import Resource, kind_name, resource_kind
+from hasys.model.backup_location import check_location
+from hasys.model.coded_messages import msg
+from hasys.model.placement_records import NodeState
+from hasys.v1 import objects_pb2 as pb
+
+MIN_INTERVAL_SECONDS = 10
+MIN_GRACE_SECONDS, MAX_GRACE_SECONDS = 600, 6 * 3600
+"""A backup may be late by one interval, within these bounds."""
+
+
+def keep_stored_settings(spec: pb.GroupSpec, stored: pb.Group | None) -> None:
+    """Complete an applied spec, so that a manifest from before the setup of backups does not end them."""
+    if spec.HasField("backup") and not spec.backup.ListFields():
+        spec.ClearField("backup")
+    elif stored is not None and stored.spec.HasField("backup"):
+        if not spec.HasField("backup"):
+            spec.backup.CopyFrom(stored.spec.backup)
+        elif spec.backup.repository in ("", stored.spec.backup.repository):
+            spec.backup.repository = stored.spec.backup.repository
+            spec.backup.secrets = spec.backup.secrets or stored.spec.backup.secrets
+
+
+def check(spec: pb.GroupSpec) -> Iterator[Problem]:
+    """Yield the problems of the settings as a manifest may write them."""
+    if spec.backup.repository and (problem := check_location(spec.backup.repository)):
+        yield "spec.backup.repository", problem
+    if spec.backup.repository and spec.mode == pb.GroupSpec.Farm:
+        yield "spec.backup", msg("group_backup.farm", "a farm has no replicated data: remove this field")
+    if 0 < spec.backup.every.ToNanoseconds() < MIN_INTERVAL_SECONDS * 10**9:
+        yield (
+            "spec.backup.every",
+            msg("group_backup.interval_too_short", "must be 0s, or at least {seconds}s", seconds=MIN_INTERVAL_SECONDS),
+        )
+
+
+def check_completed(group: pb.Group) -> Iterator[Problem]:
+    """Yield the problems that remain after :func:`keep_stored_settings`."""
+    if group.spec.HasField("backup") and not (group.spec.backup.repository and group.spec.backup.secrets):
+        yield (
+            "spec.backup",
+            msg(
+                "group_backup.not_set_up",
+                "needs a repository and its passphrase: remove this field, and then run "
+                "'hasys data backup {group} --repository REPOSITORY'",
+                group=group.metadata.name,
+            ),
+        )
+
+
+def backup_nodes(group: pb.Group, nodes: Mapping[str, pb.Node]) -> list[str]:
+    """Return the nodes that can back up the group: the in-sync Standby nodes by priority, and then the Active."""
+    active = group.status.assignment.node
+    standbys = [
+        candidate.name
+        for candidate in sorted(group.spec.nodes, key=lambda candidate: (-candidate.priority, candidate.name))
+        if candidate.name != active
+        and candidate.name in group.status.directories.members
+        and nodes.get(candidate.name, pb.Node()).status.state == NodeState.READY
+    ]
+    return [*standbys, active] if active else standbys
+
+
+def current_status(group: pb.Group) -> pb.GroupBackupStatus:
+    """Return the stored status, or an empty one if that describes a former repository."""
+    status = group.status.backup
+    return status if status.repository == group.spec.backup.repository else pb.GroupBackupStatus()
+
+
+def grace_seconds(spec: pb.GroupBackup) -> int:
+    return min(max(spec.every.seconds, MIN_GRACE_SECONDS), MAX_GRACE_SECONDS)
+
+
+def is_overdue(group: pb.Group, now: float) -> bool:
+    """Return whether a scheduled backup is late, even if no node is left to report that."""
+    spec, status = group.spec.backup, current_status(group)
+    if not spec.every.seconds or group.status.assignment.stopped:
+        return False
+    due = max(status.next_due.seconds, group.status.assignment.since.seconds)
+    return status.overdue or (status.HasField("next_due") and now > due + grace_seconds(spec))
+
+
+def list_uncovered(group: pb.Group, resources: Iterable[Resource]) -> list[str]:
+    """Return the paths and the resources (``Kind/name``) with data that no backup of the group contains."""
+    uncovered = list(group.spec.local_paths)
+    for resource in resources:
+        kind = resource_kind(resource)
+        if (kind.has_replicas or kind.mount_point) and not kind.is_backed_up(resource):
+            uncovered.append(f"{kind_name(resource)}/{resource.metadata.name}")
+    return sorted(uncovered)
