@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 METADATA_DIR = ".hasys"
+RESTORE_MARKER = "trusted.hasys_restore"
+"""The replicated extended attribute that the root of a directory has while a restore replaces its files."""
 
 
 def control_socket_path(run_dir: Path, group: str) -> Path:
