@@ -1272,6 +1272,27 @@ class ReportRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class RestoresEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> _objects_pb2.RestoreStatus: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _objects_pb2.RestoreStatus | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NODE_FIELD_NUMBER: _builtins.int
     STATUSES_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
@@ -1285,6 +1306,7 @@ class ReportRequest(_message.Message):
     COPIES_FIELD_NUMBER: _builtins.int
     DRILLS_FIELD_NUMBER: _builtins.int
     BACKUPS_FIELD_NUMBER: _builtins.int
+    RESTORES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     session: _builtins.str
     """Identifies the reporter's process, because another process may use another clock."""
@@ -1322,6 +1344,10 @@ class ReportRequest(_message.Message):
     def backups(self) -> _containers.MessageMap[_builtins.str, _objects_pb2.GroupBackupStatus]:
         """By the name of the group."""
 
+    @_builtins.property
+    def restores(self) -> _containers.MessageMap[_builtins.str, _objects_pb2.RestoreStatus]:
+        """By the name of the group."""
+
     def __init__(
         self,
         *,
@@ -1338,10 +1364,11 @@ class ReportRequest(_message.Message):
         copies: _abc.Iterable[Global___CopyReport] | None = ...,
         drills: _abc.Iterable[_objects_pb2.DrillReport] | None = ...,
         backups: _abc.Mapping[_builtins.str, _objects_pb2.GroupBackupStatus] | None = ...,
+        restores: _abc.Mapping[_builtins.str, _objects_pb2.RestoreStatus] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "patience", b"patience", "sent", b"sent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "restores", b"restores", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2882,6 +2909,7 @@ class GroupView(_message.Message):
     DRILL_FIELD_NUMBER: _builtins.int
     DRILL_OVERDUE_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
+    RESTORE_FIELD_NUMBER: _builtins.int
     PROOF_FIELD_NUMBER: _builtins.int
     DIFFERENCES_FIELD_NUMBER: _builtins.int
     ONLY_DIFFERENCES_FIELD_NUMBER: _builtins.int
@@ -2967,6 +2995,10 @@ class GroupView(_message.Message):
         """Present if the group has the field `backup`."""
 
     @_builtins.property
+    def restore(self) -> _objects_pb2.RestoreStatus:
+        """Present once a restore of the directories has been requested."""
+
+    @_builtins.property
     def proof(self) -> Global___ProofView:
         """Present if a monitor of the group has the field `proof`."""
 
@@ -3015,6 +3047,7 @@ class GroupView(_message.Message):
         drill: _objects_pb2.DrillReport | None = ...,
         drill_overdue: _builtins.bool = ...,
         backup: Global___GroupBackupView | None = ...,
+        restore: _objects_pb2.RestoreStatus | None = ...,
         proof: Global___ProofView | None = ...,
         differences: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         only_differences: _builtins.bool = ...,
@@ -3027,9 +3060,9 @@ class GroupView(_message.Message):
         adoption: Global___AdoptionView | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

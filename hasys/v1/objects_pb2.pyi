@@ -534,6 +534,71 @@ class GroupBackupStatus(_message.Message):
 Global___GroupBackupStatus: _TypeAlias = GroupBackupStatus  # noqa: Y015
 
 @_typing.final
+class RestoreStatus(_message.Message):
+    """Describes the current or the last restore of a group's directories in place."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PHASE_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
+    TIME_FIELD_NUMBER: _builtins.int
+    PERCENT_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    UNFINISHED_FIELD_NUMBER: _builtins.int
+    UNDO_TIME_FIELD_NUMBER: _builtins.int
+    UNDO_BACKUP_FIELD_NUMBER: _builtins.int
+    UPDATED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    phase: _builtins.str
+    """Fetching | Prepared | Keeping | Replacing | Restored | Failed | Cancelled"""
+    node: _builtins.str
+    backup: _builtins.str
+    """The ID of the backup. Empty for an undo from the quarantine."""
+    percent: _builtins.int
+    """The progress of the phase."""
+    problem: _builtins.str
+    """Why the restore has failed, and what to do."""
+    unfinished: _builtins.bool
+    """The files may be partly replaced, so the service does not start."""
+    undo_backup: _builtins.str
+    """The ID of the backup that was taken before that restore, if any."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def time(self) -> _timestamp_pb2.Timestamp:
+        """The time to which the data returns."""
+
+    @_builtins.property
+    def undo_time(self) -> _timestamp_pb2.Timestamp:
+        """The time to which "hasys data restore --undo" returns. Absent if it cannot."""
+
+    @_builtins.property
+    def updated(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        phase: _builtins.str = ...,
+        node: _builtins.str = ...,
+        backup: _builtins.str = ...,
+        time: _timestamp_pb2.Timestamp | None = ...,
+        percent: _builtins.int = ...,
+        problem: _builtins.str = ...,
+        unfinished: _builtins.bool = ...,
+        undo_time: _timestamp_pb2.Timestamp | None = ...,
+        undo_backup: _builtins.str = ...,
+        updated: _timestamp_pb2.Timestamp | None = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time", "undo_time", b"undo_time", "updated", b"updated"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "codes", b"codes", "node", b"node", "percent", b"percent", "phase", b"phase", "problem", b"problem", "time", b"time", "undo_backup", b"undo_backup", "undo_time", b"undo_time", "unfinished", b"unfinished", "updated", b"updated"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestoreStatus: _TypeAlias = RestoreStatus  # noqa: Y015
+
+@_typing.final
 class GroupBackupInfo(_message.Message):
     """Describes one backup of a group, which is a snapshot in restic."""
 
@@ -1165,6 +1230,7 @@ class GroupStatus(_message.Message):
     PLACEMENT_WAIT_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
+    RESTORE_FIELD_NUMBER: _builtins.int
     DESTINATION_FIELD_NUMBER: _builtins.int
     DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
@@ -1237,6 +1303,10 @@ class GroupStatus(_message.Message):
         """From cluster level 33."""
 
     @_builtins.property
+    def restore(self) -> Global___RestoreStatus:
+        """From cluster level 33."""
+
+    @_builtins.property
     def adoption(self) -> Global___Adoption:
         """Present if "hasys adopt" created the group."""
 
@@ -1267,6 +1337,7 @@ class GroupStatus(_message.Message):
         placement_wait: _builtins.str = ...,
         drill: Global___DrillReport | None = ...,
         backup: Global___GroupBackupStatus | None = ...,
+        restore: Global___RestoreStatus | None = ...,
         destination: _builtins.str = ...,
         destination_until: _builtins.int = ...,
         adoption: Global___Adoption | None = ...,
@@ -1274,9 +1345,9 @@ class GroupStatus(_message.Message):
         comparison: Global___Comparison | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "restore", b"restore", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__loss_accepted_epoch: _TypeAlias = _typing.Literal["loss_accepted_epoch"]  # noqa: Y015
     _WhichOneofArgType__loss_accepted_epoch: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch"]  # noqa: Y015

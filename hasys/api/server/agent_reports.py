@@ -127,6 +127,8 @@ def plan_report_mutations(
                 _update_proofs(mutations, group, partial(proof_updates.record_drill, report=drill), machine)
     for group, backup in request.backups.items():
         mutations += _backup_mutations(request.node, group, backup, machine)
+    for group, restore in request.restores.items():
+        mutations += _restore_mutations(request.node, group, restore, machine)
     node = machine.get(Ref("Node", "", request.node))
     if request.HasField("certificate_ends") and node is not None:
         new = copy_object(node)
@@ -381,6 +383,19 @@ def _backup_mutations(
     new.group.status.backup.node = node
     _sanitize_reported_messages(new.group.status.backup, new)
     if new != old and status.repository == old.group.spec.backup.repository:
+        yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
+
+
+def _restore_mutations(
+    node: str, group: str, status: pb.RestoreStatus, machine: ClusterStateMachine
+) -> Iterator[store_pb2.Mutation]:
+    """Yield the mutation that records the status of a restore."""
+    old = machine.get(Ref("Group", "", group))
+    if old is not None and node in _group_node_names(group, machine):
+        new = copy_object(old)
+        new.group.status.restore.CopyFrom(status)
+        new.group.status.restore.node = node
+        _sanitize_reported_messages(new.group.status.restore, new)
         yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
 
 

@@ -185,6 +185,11 @@ class StoreClient:
         path, request = "/hasys.v1.Resources/Report", api_pb2.ReportRequest(node=self._node, backups={group: status})
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
+    async def report_restore(self, group: str, status: pb.RestoreStatus) -> None:
+        """Store the status of a group's restore. Raises ``HasysError``."""
+        path, request = "/hasys.v1.Resources/Report", api_pb2.ReportRequest(node=self._node, restores={group: status})
+        await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
+
     async def save_file(self, request: api_pb2.SaveFileRequest) -> None:
         """Save a file in the store. See :meth:`Client.save_file`."""
         await self._client.save_file(request)

@@ -333,6 +333,7 @@ class StatusBuilder:
             drill=status.drill if status.HasField("drill") else None,
             drill_overdue=inputs.drill_overdue,
             backup=self._backup_view(group, inputs) if spec.HasField("backup") else None,
+            restore=status.restore if status.HasField("restore") else None,
             adoption=summarize_adoption(status.adoption),
             planned=[
                 api.PlannedView(
