@@ -1,0 +1,99 @@
+"""The backups of a group, which are snapshots in a restic repository, and the choice among them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import NotFound, Refused
+
+METADATA_PATH = "/run/hasys-backup"
+"""The directory of a snapshot that holds everything except the group's data."""
+SCHEDULED, REQUESTED, UNDO = "scheduled", "requested", "undo"
+"""The reasons for a snapshot. The last one preserves the state before a restore."""
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """One backup of one group."""
+
+    id: str
+    time: float
+    """The moment that the data shows, in seconds since the epoch."""
+    cluster: str = ""
+    group: str = ""
+    owner: str = ""
+    """Tells the group from every other one of its name, including that of a rebuilt cluster."""
+    node: str = ""
+    directories: tuple[str, ...] = ()
+    reason: str = SCHEDULED
+    files: int = 0
+    """The number of regular files in the directories."""
+    size_bytes: int = 0
+    changed_share: float = 0.0
+    """The share of the previous snapshot's files that were changed or removed, from 0 to 1."""
+    mass_changes: tuple[str, ...] = ()
+    """The directories in which unusually many files were overwritten or removed since the previous snapshot."""
+    previous: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    directory_files: Mapping[str, int] = field(default_factory=dict)
+    directory_bytes: Mapping[str, int] = field(default_factory=dict)
+    """The apparent size of each directory, which is the space that a restore may need."""
+
+    @property
+    def short_id(self) -> str:
+        return self.id[:8]
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A file in a snapshot."""
+
+    path: str
+    type: str
+    """restic's name for the type, such as ``file``, ``dir`` or ``symlink``."""
+    size: int = 0
+    mtime: float = 0.0
+    mode: int = 0
+    """The nine permission bits."""
+    uid: int = 0
+    gid: int = 0
+
+
+def format_time(time: float) -> str:
+    """Return a time in a form that ``--time`` accepts."""
+    return f"{datetime.fromtimestamp(time, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def select_snapshot(snapshots: Sequence[Snapshot], *, backup_id: str = "", time: float | None = None) -> Snapshot:
+    """Return the snapshot whose ID begins with ``backup_id``, or else the last one up to ``time``, or else the last.
+
+    A snapshot from before a restore has the state that someone wanted to be rid of, so only its ID selects it. Times
+    are displayed in whole seconds, so they are compared in whole seconds. Raises :class:`Refused`.
+    """
+    if backup_id:
+        return _select_by_id(snapshots, backup_id)
+    candidates = sorted((item for item in snapshots if item.reason != UNDO), key=lambda item: item.time)
+    if not candidates:
+        raise NotFound(msg("group_backup.none", "the repository has no backup of this group"))
+    if earlier := [item for item in candidates if time is None or int(item.time) <= time]:
+        return earlier[-1]
+    oldest = format_time(candidates[0].time)
+    raise NotFound(msg("group_backup.none_that_old", "no backup is that old; the oldest is from {time}", time=oldest))
+
+
+def _select_by_id(snapshots: Sequence[Snapshot], prefix: str) -> Snapshot:
+    matches = [item for item in snapshots if item.id.startswith(prefix.lower())]
+    if not matches:
+        raise unknown_snapshot(prefix)
+    if len(matches) > 1:
+        raise Refused(msg("group_backup.ambiguous_id", "several backups begin with {id}; give more digits", id=prefix))
+    return matches[0]
+
+
+def unknown_snapshot(backup_id: str) -> NotFound:
+    return NotFound(
+        msg("group_backup.unknown_id", "backup {id} does not exist; 'hasys data backups' lists them", id=backup_id)
+    )

@@ -1,0 +1,167 @@
+"""Test the use of a directory repository with the real restic, and each way in which such a repository fails."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hasys.backup import errors
+from hasys.backup import repository as repository_module
+from hasys.backup.jobs import View
+from hasys.backup.repository import Repository
+from hasys.model.errors import NotFound
+from hasys.model.snapshots import METADATA_PATH, Snapshot
+from tests.support.backups.repositories import connect, create_repository, leave_lock, plain_restic
+from tests.support.messages import pattern
+
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+
+
+class Site:
+    """A directory with a clone, and a repository."""
+
+    def __init__(self, root: Path) -> None:
+        self.path, self.storage = str(root / "자료, [a]"), create_repository(root / "repository")
+        self.clone, self.target = Path(self.path, ".hasys/files"), root / "target"
+        for directory in (self.clone / "sub", root / "metadata", self.target):
+            directory.mkdir(parents=True)
+        for file in (self.clone / "[x]", self.clone / "sub/b", root / "metadata/kit"):
+            file.write_text(file.name)
+        self.view = View({self.path: str(self.clone), METADATA_PATH: str(root / "metadata")})
+        self.repository = connect(self.storage, root / "secrets", cache=root / "cache")
+        self.description = Snapshot(
+            "", 1_700_000_000.25, "lab", "web", "1-0", "n2", (self.path,), files=2, size_bytes=4, changed_share=0.5,
+            mass_changes=(self.path,), labels={"a": "b,=c"}, directory_files={self.path: 2},
+            directory_bytes={self.path: 4},
+        )  # fmt: skip
+
+    async def back_up(self, repository: Repository | None = None) -> Snapshot:
+        return await (repository or self.repository).back_up(self.description, self.view)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(tmp_path)
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    (tmp_path / "disk").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "disk", tmp_path / "disk"], check=True)
+    yield tmp_path / "disk"
+    subprocess.run(["umount", "-l", tmp_path / "disk"], check=True)
+
+
+@pytest.fixture
+def bystander() -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        yield process
+
+
+async def test_snapshot_has_real_paths_and_its_description(site: Site, tmp_path: Path) -> None:
+    os.chown(site.clone, 33, 34)
+    snapshot, repository = await site.back_up(), site.repository
+    assert await repository.snapshots("web") == [replace(site.description, id=snapshot.id)]
+    entries = await repository.list_files(snapshot.id, site.path)
+    assert [(entry.path, entry.type) for entry in entries] == [
+        (f"{site.path}/[x]", "file"),
+        (f"{site.path}/sub", "dir"),
+    ]
+    assert await repository.read_metadata(snapshot.id, "kit") == b"kit"
+    await repository.restore_directories(snapshot.id, {site.path: str(site.target)})
+    assert (site.target / "sub/b").read_text() == "b"
+    assert site.target.stat().st_uid == 33
+    await repository.restore(snapshot.id, tmp_path / "one", [f"{site.path}/[x]"])
+    assert os.listdir(f"{tmp_path}/one{site.path}") == ["[x]"]
+    plain_restic(site.storage, "restore", "latest", "--target", tmp_path / "plain")
+    assert sorted(os.listdir(f"{tmp_path}/plain{site.path}")) == ["[x]", "sub"]
+
+
+async def test_absent_snapshots_and_files_are_errors(site: Site) -> None:
+    site.description = replace(site.description, directory_files={site.path: 3})
+    snapshot, repository = await site.back_up(), site.repository
+    for backup_id, code in ((snapshot.id, "restic.no_such_file"), ("abcd" * 16, "group_backup.unknown_id")):
+        for read in (repository.list_files, repository.dump, lambda i, p: repository.restore(i, site.target, [p])):
+            with pytest.raises(NotFound, match=pattern(code)):
+                await read(backup_id, "/absent")
+    with pytest.raises(errors.RepositoryDamaged, match=pattern("restic.incomplete")):
+        await repository.restore_directories(snapshot.id, {site.path: str(site.target)})
+
+
+async def test_wrong_passphrase_creates_nothing(site: Site, tmp_path: Path) -> None:
+    with pytest.raises(errors.WrongPassphrase):
+        await connect(site.storage, tmp_path / "other", {"passphrase": "mistyped"}).initialize()
+
+
+async def test_backup_does_not_create_an_unmounted_repository(site: Site) -> None:
+    shutil.rmtree(site.storage)
+    with pytest.raises(errors.RepositoryMissing):
+        await site.back_up()
+    assert not site.storage.exists()
+
+
+async def test_full_repository_can_be_read_and_emptied(site: Site, small_disk: Path, tmp_path: Path) -> None:
+    repository = connect(create_repository(small_disk / "repository"), tmp_path / "other")
+    (site.clone / "large").write_bytes(os.urandom(1_300_000))
+    first = await site.back_up(repository)
+    (site.clone / "large").write_bytes(os.urandom(1_300_000))
+    with pytest.raises(errors.RepositoryFull):
+        await site.back_up(repository)
+    assert await repository.snapshots() == [first]
+    await repository.forget([first.id], repack=False)
+    await site.back_up(repository)
+
+
+async def test_cache_gives_way_on_a_full_disk(site: Site, small_disk: Path, tmp_path: Path) -> None:
+    repository = connect(site.storage, tmp_path / "other", cache=small_disk / "cache")
+    await repository.snapshots()
+    assert os.listdir(small_disk / "cache")
+    (small_disk / "filler").write_bytes(bytes(1_800_000))
+    await site.back_up(repository)
+    assert not (small_disk / "cache").exists()
+
+
+async def test_only_stale_locks_are_removed(site: Site) -> None:
+    live = leave_lock(site.storage, "elsewhere", 1)
+    with pytest.raises(errors.RepositoryLocked):
+        await site.back_up()
+    assert await site.repository.snapshots() == []
+    live.unlink()
+    leave_lock(site.storage, "elsewhere", 1, age=31 * 60)
+    leave_lock(site.storage, os.uname().nodename, 1 << 23)
+    await site.back_up()
+    assert not os.listdir(site.storage / "locks")
+
+
+async def test_process_with_the_pid_of_a_lock_gets_no_signal(site: Site, bystander: subprocess.Popen[bytes]) -> None:
+    leave_lock(site.storage, os.uname().nodename, bystander.pid)
+    with pytest.raises(errors.RepositoryLocked):
+        await site.back_up()
+    assert bystander.poll() is None
+
+
+async def test_damage_fails_the_check_and_the_restore(site: Site) -> None:
+    (site.clone / "large").write_bytes(os.urandom(100_000))
+    snapshot = await site.back_up()
+    await site.repository.check()
+    pack = max(site.storage.glob("data/*/*"), key=os.path.getsize)
+    pack.write_bytes(bytes(5000) + pack.read_bytes()[5000:])
+    with pytest.raises(errors.RepositoryDamaged):
+        await site.repository.check()
+    with pytest.raises(errors.RepositoryDamaged):
+        await site.repository.restore(snapshot.id, site.target)
+
+
+async def test_hanging_repository_is_unreachable(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(repository_module, "QUERY_STALL_SECONDS", 1.0)
+    [key] = site.storage.glob("keys/*")
+    key.unlink()
+    os.mkfifo(key)
+    with pytest.raises(errors.RepositoryUnreachable, match=pattern("restic.stalled")):
+        await site.repository.snapshots()
