@@ -1,7 +1,8 @@
 """The process that runs the command of one task and records its result.
 
 The store calls ``launch``, which starts ``run`` independently of all hasys processes, because a command such as
-``hasys restore`` stops them. The arguments of both are the task's directory, the client settings and node.yaml.
+``hasys restore`` stops them. The arguments of both are the task's directory, the client settings and node.yaml. Their
+standard input has the task's secrets.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
@@ -38,7 +39,7 @@ def launch(directory: TaskDirectory, *settings: str) -> None:
     with directory.errors_file.open("ab") as errors:
         # The runner outlives this process.
         runner = subprocess.Popen(  # noqa: TID251
-            command, env=environment, stdin=subprocess.DEVNULL, stdout=errors, stderr=errors, start_new_session=True
+            command, env=environment, stdout=errors, stderr=errors, start_new_session=True
         )
     wait_until(lambda: runner.poll() is not None or directory.is_claimed(), START_SECONDS)
     if runner.returncode is not None and not directory.is_claimed():
@@ -78,6 +79,15 @@ def _environment(task: api.Task, client_settings: str, config_file: str) -> dict
     }
 
 
+def _open_secrets(task: api.Task, stack: ExitStack) -> dict[str, int]:
+    """Return the descriptor of an in-memory file for each option that takes a secret."""
+    values = api.TaskSpec.FromString(sys.stdin.buffer.read()).secrets if task.spec.secrets else task.spec.secrets
+    descriptors = {name: stack.enter_context(memory_file(values[name])).fileno() for name in task.spec.secrets}
+    for descriptor in descriptors.values():
+        os.fchmod(descriptor, 0o600)
+    return descriptors
+
+
 def _run_command(directory: TaskDirectory, task: api.Task, environment: dict[str, str]) -> int:
     environment = environment | {JOIN_FILE_VARIABLE: str(directory.join_file)}
     for name, content in task.spec.files.items():
@@ -86,13 +96,17 @@ def _run_command(directory: TaskDirectory, task: api.Task, environment: dict[str
         memory_file(task.spec.input.encode()) as stdin,
         directory.output_file.open("wb") as stdout,
         directory.errors_file.open("wb") as stderr,
+        ExitStack() as stack,
     ):
+        secrets = _open_secrets(task, stack)
+        options = [f"--{name}=/dev/fd/{descriptor}" for name, descriptor in secrets.items()]
         # A process that inherits an ignored SIGINT could not be cancelled.
         signal.signal(signal.SIGINT, signal.default_int_handler)
         # A task runs until it ends or the user cancels it.
         child = subprocess.Popen(  # noqa: TID251
-            [sys.executable, "-P", "-m", "hasys", *task.spec.arguments],
+            [sys.executable, "-P", "-m", "hasys", *task.spec.arguments[:2], *options, *task.spec.arguments[2:]],
             cwd=directory.work_dir, env=environment, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0,
+            pass_fds=tuple(secrets.values()),
         )  # fmt: skip
     while not directory.cancel_marker.exists():
         with suppress(subprocess.TimeoutExpired):

@@ -24,11 +24,13 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server import task_directory
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.task_directory import TaskDirectory
+from hasys.api.server.task_secrets import TaskSecrets, check_secrets
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.task_states import CANCELLED, RUNNING, UNFINISHED, WAITING, describe_not_waiting
+from hasys.model.task_states import CANCELLED, EXPIRED, RUNNING, UNFINISHED, WAITING, describe_not_waiting
 from hasys.portable import IS_WINDOWS
+from hasys.util.files import memory_file
 from hasys.v1 import api_pb2 as api
 
 log = logging.getLogger("hasys.tasks")
@@ -59,6 +61,7 @@ class TasksService:
         self._client_settings = config.path.parent.parent / "client" / "client.yaml"
         self._is_administrator = is_administrator
         self._is_shared = is_shared
+        self._secrets = TaskSecrets()
         self._lock = threading.Lock()
 
     async def prune_periodically(self) -> None:
@@ -66,7 +69,7 @@ class TasksService:
         while True:
             await asyncio.sleep(PRUNE_INTERVAL_SECONDS)
             try:
-                await self._in_thread(lambda: task_directory.prune(self._root))
+                await self._in_thread(self._prune)
             except Refused as error:
                 log.warning("%s", error)
 
@@ -74,6 +77,7 @@ class TasksService:
         """Store a task and, unless it awaits approval, start it. Raise ``Invalid`` or ``Refused``."""
         call.caller.require_admin(msg("permission.request_tasks", "request tasks"))
         _check_spec(request.spec)
+        check_secrets(request.spec)
         task = api.Task(
             id=_derive_id(call.caller.actor, request.request_id or secrets.token_hex()),
             node=self._node,
@@ -130,6 +134,7 @@ class TasksService:
             directory, task = self._find(request.id, may_see)
             if task.state == WAITING:
                 directory.finish(task, CANCELLED)
+                self._secrets.pop(task)
             elif task.state == RUNNING:
                 directory.cancel_marker.touch()
             return _without_input(task)
@@ -192,7 +197,13 @@ class TasksService:
         task = directory.read() if _VALID_ID.fullmatch(task_id) else None
         if task is None or not is_wanted(task):
             raise NotFound(msg("task.not_found", "{node} has no task {id!r}", node=self._node, id=task_id[:20]))
+        if task.state == WAITING and self._secrets.are_lost(task):
+            directory.finish(task, EXPIRED)
         return directory, task
+
+    def _prune(self) -> None:
+        task_directory.prune(self._root)
+        self._secrets.keep_only({task.id for _, task in task_directory.read_all(self._root) if task.state == WAITING})
 
     def _submit(self, task: api.Task) -> api.Task:
         if self._is_shared or IS_WINDOWS or not self._client_settings.exists():
@@ -203,7 +214,7 @@ class TasksService:
                     node=self._node,
                 )
             )
-        task_directory.prune(self._root)
+        self._prune()
         directory = TaskDirectory(self._root / task.id)
         if (earlier := directory.read()) is not None:
             if (earlier.actor, earlier.spec.arguments) != (task.actor, task.spec.arguments):
@@ -219,6 +230,7 @@ class TasksService:
                     count=MAX_UNFINISHED_TASKS,
                 )
             )
+        self._secrets.take_from(task)
         directory.create(task)
         if not task.await_approval:
             self._start(directory, task)
@@ -230,8 +242,9 @@ class TasksService:
         directory.write(task)
         log.info("task %s of %s: %r", task.id, task.actor, shlex.join(["hasys", *task.spec.arguments]))
         command = (*LAUNCHER_COMMAND, str(directory.path), str(self._client_settings), str(self._config_file))
-        # The task outlives this call.
-        launcher = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)  # noqa: TID251
+        with memory_file(self._secrets.pop(task)) as stdin:
+            # The task outlives this call.
+            launcher = subprocess.Popen(command, stdin=stdin, start_new_session=True)  # noqa: TID251
         threading.Thread(target=launcher.wait, daemon=True).start()  # This avoids a zombie process.
 
 

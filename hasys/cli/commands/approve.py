@@ -25,7 +25,9 @@ from hasys.v1 import api_pb2 as api
 _POLL_SECONDS = 0.3
 _MAX_SILENCE_SECONDS = 600.0
 """How long to follow a task whose node does not respond. Some tasks restart the node's processes."""
-_COMMANDS_WITH_SECRET_RESULTS = frozenset(("backup", "cert", "invite", "manager", "member", "quarantine", "run"))
+_COMMANDS_WITH_SECRET_RESULTS = frozenset(
+    ("backup", "cert", "data", "invite", "manager", "member", "quarantine", "run", "--exec")
+)
 
 
 @click.command()
@@ -79,14 +81,48 @@ def describe(task: api.Task) -> Iterator[str]:
             yield from _quote(text)
         elif content:
             yield msg("cli_approve.binary_file", "  This file is not text. Approve only if you trust its source.")
+    for name in sorted(task.spec.secrets):
+        yield msg("cli_approve.secret", "The requester supplies {option}, which is not shown.", option=f"--{name}")
     if difference := _diff_with_base(task.spec):
         yield msg("cli_approve.difference", "The input differs from base.yaml in these lines:")
         yield from _quote("\n".join(difference))
     yield msg("cli_approve.command", "Runs as root on {node}: {command}", node=task.node, command=_command_line(task))
+    yield from _describe_data_risks(task.spec)
     if _COMMANDS_WITH_SECRET_RESULTS.intersection(task.spec.arguments):
         yield msg(
             "cli_approve.secret_results",
             "WARNING: the web manager receives the result, which can contain keys, tokens or the data of a service.",
+        )
+
+
+def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
+    """Yield the consequences of a ``hasys data`` command that its harmless name could hide."""
+    words = {argument.partition("=")[0] for argument in spec.arguments}
+    chooses_repository = spec.secrets or words & {"--repository", "--passphrase-file", "--secret-file"}
+    if {"data", "backup"} <= words and chooses_repository:
+        yield msg(
+            "cli_approve.exports_data",
+            "WARNING: all data of the group and the cluster's configuration, with its keys, go to the repository, "
+            "where the requester can read them. Approve only if you know the repository and would trust the requester "
+            "as root.",
+        )
+    if {"data", "backup"} <= words and words & {"--off", "--every", "--keep", "--no-append-only"}:
+        yield msg(
+            "cli_approve.changes_backups",
+            "WARNING: these settings decide whether backups are taken, and when the existing ones are deleted.",
+        )
+    if {"data", "restore"} <= words and chooses_repository:
+        yield msg(
+            "cli_approve.imports_programs",
+            "WARNING: a restore from this repository installs its settings and programs, which run as root. Approve "
+            "only if you know who can write to the repository.",
+        )
+    if {"data", "restore", "--out"} <= words:
+        yield msg("cli_approve.writes_copy", "WARNING: root writes the service's files to the directory after --out.")
+    if "data" in words and words & {"--passphrase-file", "--secret-file"}:
+        yield msg(
+            "cli_approve.uses_local_secret",
+            "WARNING: the requester has named a file on the node as a secret. Its content can reach the repository.",
         )
 
 

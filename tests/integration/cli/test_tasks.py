@@ -105,6 +105,15 @@ def test_task_runs_only_after_approval_below_the_ceiling_admin(cluster: RealClus
     assert manager.get("lee", rejected).state == "Cancelled"
     assert "zzzzzz" in cluster.run_refused("approve", "zzzzzz")
 
+    secret = {"approval": True, "secrets": {"passphrase-file": b"open sesame"}}
+    with pytest.raises(Invalid):
+        manager.submit("lee", "run", "sh", **secret)
+    export = manager.submit("lee", "data", "backup", "web", "--repository=/mnt/nas", **secret)
+    review = cluster.run("approve", export.id).stdout
+    assert english("cli_approve.exports_data") in " ".join(review.split())
+    assert "sesame" not in f"{review}{export}{manager.get('lee', export)}"
+    assert b"sesame" not in (cluster.directory / "n2/data/tasks" / export.id / "task").read_bytes()
+
     cluster.kill("n1", "w")
     cluster.wait_until(lambda: '"quorum": true' not in cluster.run("status", "-o", "json").stdout, "the quorum loss")
     cluster.run_ok("approve", manager.submit("lee", "version", approval=True).id, "--yes")
@@ -137,9 +146,11 @@ def test_administrator_task_starts_at_once_and_outlives_the_store(cluster: RealC
 
     cancelled, killed = (manager.submit("kim", "status", "--watch", elevated=True) for _ in range(2))
     cluster.wait_until(lambda: all(manager.get("kim", task).output for task in (cancelled, killed)), "their output")
+    waiting = manager.submit("lee", "data", "backups", approval=True, secrets={"passphrase-file": b"open sesame"})
     cluster.kill("n2")
     cluster.start(["n2"])
     cluster.wait_until(lambda: cluster.run("approve").stderr == "", "n2 to respond")
+    assert manager.get("lee", waiting).state == "Expired", "a task must not run without its secrets"
     assert manager.get("kim", cancelled).state == "Running"
     manager.call("kim", "Cancel", api.TaskRequest(node="n2", id=cancelled.id))
     assert manager.wait("kim", cancelled).state in ("Cancelled", "Succeeded")  # A watch may end normally on Ctrl-C.
