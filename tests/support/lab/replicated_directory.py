@@ -27,7 +27,7 @@ while True:
     client, _ = door.accept()
     with client, client.makefile("rwb", buffering=0) as talk:
         for line in talk:
-            os.write(log, line)
+            os.write(log, line.rjust(16))
             if int(line) % 10 == 0:
                 os.fsync(log)
             if int(line) % 50 == 0:
@@ -36,7 +36,10 @@ while True:
                 os.rename("{PATH}/new", "{PATH}/last")
             talk.write(line)
 """
-"""A server that acknowledges each number after it has appended the number to the journal."""
+"""A server that acknowledges each number after it has appended the number to the journal.
+
+The padding keeps each record within one page, because a server that dies can leave a write cut off at a page boundary.
+"""
 CLIENT_SCRIPT = """
 import socket, sys, time
 number = int(sys.argv[1])
