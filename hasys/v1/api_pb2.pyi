@@ -2908,6 +2908,7 @@ class GroupView(_message.Message):
     LABELS_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     DRILL_OVERDUE_FIELD_NUMBER: _builtins.int
+    SANDBOX_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
     PROOF_FIELD_NUMBER: _builtins.int
@@ -2991,6 +2992,10 @@ class GroupView(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def sandbox(self) -> _objects_pb2.DrillReport:
+        """The drill that keeps its sandbox running. It is over once `kept_until` has passed."""
+
+    @_builtins.property
     def backup(self) -> Global___GroupBackupView:
         """Present if the group has the field `backup`."""
 
@@ -3046,6 +3051,7 @@ class GroupView(_message.Message):
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         drill: _objects_pb2.DrillReport | None = ...,
         drill_overdue: _builtins.bool = ...,
+        sandbox: _objects_pb2.DrillReport | None = ...,
         backup: Global___GroupBackupView | None = ...,
         restore: _objects_pb2.RestoreStatus | None = ...,
         proof: Global___ProofView | None = ...,
@@ -3060,9 +3066,9 @@ class GroupView(_message.Message):
         adoption: Global___AdoptionView | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

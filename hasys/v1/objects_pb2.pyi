@@ -832,7 +832,7 @@ class DrillSchedule(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     FROM_BACKUP_FIELD_NUMBER: _builtins.int
     from_backup: _builtins.bool
-    """Start each PostgreSQL database from its latest backup instead of a clone of the standby."""
+    """Start all data that has backups from the latest one, instead of a clone of the replica."""
     @_builtins.property
     def every(self) -> _duration_pb2.Duration:
         """The interval, counted from the start of the previous drill."""
@@ -1229,6 +1229,7 @@ class GroupStatus(_message.Message):
     STUCK_FIELD_NUMBER: _builtins.int
     PLACEMENT_WAIT_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
+    SANDBOX_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
     DESTINATION_FIELD_NUMBER: _builtins.int
@@ -1299,6 +1300,10 @@ class GroupStatus(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def sandbox(self) -> Global___DrillReport:
+        """The most recent drill that had a chosen time or backup, or that kept its sandbox."""
+
+    @_builtins.property
     def backup(self) -> Global___GroupBackupStatus:
         """From cluster level 33."""
 
@@ -1336,6 +1341,7 @@ class GroupStatus(_message.Message):
         stuck: _builtins.bool = ...,
         placement_wait: _builtins.str = ...,
         drill: Global___DrillReport | None = ...,
+        sandbox: Global___DrillReport | None = ...,
         backup: Global___GroupBackupStatus | None = ...,
         restore: Global___RestoreStatus | None = ...,
         destination: _builtins.str = ...,
@@ -1345,9 +1351,9 @@ class GroupStatus(_message.Message):
         comparison: Global___Comparison | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since", "restore", b"restore", "sandbox", b"sandbox"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "restore", b"restore", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "restore", b"restore", "sandbox", b"sandbox", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__loss_accepted_epoch: _TypeAlias = _typing.Literal["loss_accepted_epoch"]  # noqa: Y015
     _WhichOneofArgType__loss_accepted_epoch: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch"]  # noqa: Y015
@@ -1584,6 +1590,8 @@ class DrillReport(_message.Message):
     STEPS_FIELD_NUMBER: _builtins.int
     INCONCLUSIVE_FIELD_NUMBER: _builtins.int
     FROM_BACKUP_FIELD_NUMBER: _builtins.int
+    KEPT_UNTIL_FIELD_NUMBER: _builtins.int
+    IS_INSPECTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     trouble: _builtins.str
@@ -1592,6 +1600,8 @@ class DrillReport(_message.Message):
     """Only in an agent's report: `trouble` says nothing about the groups."""
     from_backup: _builtins.bool
     """Only in an agent's report: the drill tested backups instead of the replicas."""
+    is_inspection: _builtins.bool
+    """The report belongs in `sandbox`, and is neither a proof nor the most recent drill."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1610,6 +1620,10 @@ class DrillReport(_message.Message):
 
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___DrillStep]: ...
+    @_builtins.property
+    def kept_until(self) -> _timestamp_pb2.Timestamp:
+        """When the kept sandbox will end. Absent if there is none."""
+
     def __init__(
         self,
         *,
@@ -1622,11 +1636,13 @@ class DrillReport(_message.Message):
         steps: _abc.Iterable[Global___DrillStep] | None = ...,
         inconclusive: _builtins.bool = ...,
         from_backup: _builtins.bool = ...,
+        kept_until: _timestamp_pb2.Timestamp | None = ...,
+        is_inspection: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "data_age", b"data_age", "took", b"took"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "data_age", b"data_age", "kept_until", b"kept_until", "took", b"took"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "codes", b"codes", "data_age", b"data_age", "from_backup", b"from_backup", "groups", b"groups", "inconclusive", b"inconclusive", "node", b"node", "steps", b"steps", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "codes", b"codes", "data_age", b"data_age", "from_backup", b"from_backup", "groups", b"groups", "inconclusive", b"inconclusive", "is_inspection", b"is_inspection", "kept_until", b"kept_until", "node", b"node", "steps", b"steps", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

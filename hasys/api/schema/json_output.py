@@ -31,6 +31,7 @@ def drill_json(report: pb.DrillReport) -> dict[str, Any]:
         "began": format_time(report.began) if report.HasField("began") else None,
         "seconds": seconds(report.took),
         "dataAge": seconds(report.data_age) if report.HasField("data_age") else None,
+        **({"keptUntil": format_time(report.kept_until)} if report.HasField("kept_until") else {}),
         "steps": [
             {
                 "group": step.group, "kind": step.kind, "name": step.name, "outcome": step.outcome,
@@ -182,6 +183,7 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         **({"onlyDifferences": True} if group.only_differences else {}),
         **({"notableDifferences": group.notable_differences} if group.notable_differences else {}),
         **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
+        **({"sandbox": drill_json(group.sandbox)} if group.HasField("sandbox") else {}),
         **({"proofs": proofs_json(group.proof)} if group.HasField("proof") else {}),
         **({"drillOverdue": True} if group.drill_overdue else {}),
         "resources": [_resource_json(resource) for resource in group.resources],

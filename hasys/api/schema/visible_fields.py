@@ -88,7 +88,8 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     ),
     "AdoptionView": Fields("product phase since pending_nodes", shared_text="failure obstacle"),
     "DrillReport": Fields(
-        "node began took data_age steps inconclusive from_backup", shared_text="trouble", by_group="groups"
+        "node began took data_age steps inconclusive from_backup kept_until is_inspection",
+        shared_text="trouble", by_group="groups",
     ),
     "DrillStep": Fields("group kind name outcome took message"),
     # Status

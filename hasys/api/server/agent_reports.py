@@ -122,7 +122,7 @@ def plan_report_mutations(
         drill.node = request.node
         if not drill.inconclusive:
             mutations += _drill_mutations(request.node, drill, machine)
-        for group in () if drill.from_backup else drill.groups:
+        for group in () if drill.from_backup or drill.is_inspection else drill.groups:
             if request.node in _group_node_names(group, machine):
                 _update_proofs(mutations, group, partial(proof_updates.record_drill, report=drill), machine)
     for group, backup in request.backups.items():
@@ -366,8 +366,9 @@ def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMach
         old = machine.get(Ref("Group", "", group))
         if old is not None and node in _group_node_names(group, machine):
             new = copy_object(old)
-            new.group.status.drill.CopyFrom(report)
-            _sanitize_reported_messages(new.group.status.drill, new)
+            stored = new.group.status.sandbox if drill.is_inspection else new.group.status.drill
+            stored.CopyFrom(report)
+            _sanitize_reported_messages(stored, new)
             yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
 
 

@@ -331,6 +331,7 @@ class StatusBuilder:
             labels=group.metadata.labels,
             paused_until=status.paused_until if status.HasField("paused_until") else None,
             drill=status.drill if status.HasField("drill") else None,
+            sandbox=status.sandbox if status.sandbox.HasField("kept_until") else None,
             drill_overdue=inputs.drill_overdue,
             backup=self._backup_view(group, inputs) if spec.HasField("backup") else None,
             restore=status.restore if status.HasField("restore") else None,

@@ -98,7 +98,9 @@ def status() -> api.StatusResponse:
     node = filled(api.NodeView, shared, figures=metrics)
     node.MergeFromString(b"\xfa\x7f" + bytes([len(COMMAND)]) + COMMAND.encode())  # a field of a newer version
     groups = [
-        filled(api.GroupView, own, drill=_joint_drill(), adoption=filled(api.AdoptionView, shared)),
+        filled(
+            api.GroupView, own, drill=_joint_drill(), sandbox=_joint_drill(), adoption=filled(api.AdoptionView, shared)
+        ),
         filled(api.GroupView, marked(SECRET), name=OTHER),
     ]
     cluster = filled(api.ClusterView, shared, unfinished_commands=_unfinished_commands())
@@ -163,6 +165,7 @@ def objects() -> list[pb.Object]:
     """Return objects of every kind except Event and Operation."""
     group, node = filled(pb.Group, own), filled(pb.Node, shared)
     group.status.drill.CopyFrom(_joint_drill())
+    group.status.sandbox.CopyFrom(_joint_drill())
     group.status.adoption.CopyFrom(filled(pb.Adoption, shared, id=OTHER, holders={OTHER: "n1"}, settings={"a": SECRET}))
     node.status.reboot.CopyFrom(filled(pb.NodeReboot, marked(SECRET)))
     cluster = filled(pb.Cluster, shared)
