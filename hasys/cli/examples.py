@@ -107,6 +107,12 @@ EXAMPLES: dict[str, list[str]] = {
     "what-if": ["hasys what-if", "hasys what-if n1 --interface eth0"],
     "drill": ["hasys drill web --on n2", "hasys drill db --from-backup"],
     "run": ["hasys run n2 -- df -h /srv"],
+    "data backup": [
+        "hasys data backup shop --repository sftp:backup@192.0.2.50:shop",
+        "hasys data backup shop --every 15m --keep 90d",
+        "hasys data backup shop",
+    ],
+    "data backups": ["hasys data backups shop", "hasys data backups shop /srv/shop --time 09:00"],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
     "postgresql config show": ["hasys postgresql config show db", "hasys postgresql config show db --overrides"],
     "postgresql config set": [

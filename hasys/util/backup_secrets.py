@@ -73,3 +73,8 @@ def write_files(directory: Path, files: Mapping[str, str]) -> None:
 
 def parse_environment(files: Mapping[str, str]) -> dict[str, str]:
     return {key: value for key, _, value in (line.partition("=") for line in files.get(ENVIRONMENT, "").splitlines())}
+
+
+def database_config(repository: str, group: str) -> str:
+    """Return the file in which pgBackRest finds the credentials of a bucket. Its path is the same on every node."""
+    return f"/etc/pgbackrest/hasys-{group}-{repository_key(repository)}.conf"

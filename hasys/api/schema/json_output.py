@@ -185,6 +185,7 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
         **({"sandbox": drill_json(group.sandbox)} if group.HasField("sandbox") else {}),
         **({"proofs": proofs_json(group.proof)} if group.HasField("proof") else {}),
+        **({"backup": group_backup_json(group.backup)} if group.HasField("backup") else {}),
         **({"drillOverdue": True} if group.drill_overdue else {}),
         "resources": [_resource_json(resource) for resource in group.resources],
         "monitors": _monitors_json(group.monitors),
@@ -230,6 +231,21 @@ def database_json(database: api.DatabaseView) -> dict[str, Any]:
             }
             for replica in database.replicas
         ],
+    }
+
+
+def group_backup_json(view: api.GroupBackupView) -> dict[str, Any]:
+    """Return the JSON representation of the settings and the state of a group's backups."""
+    spec, status = view.spec, view.status
+    return {
+        **pick_fields(spec, "repository", "append_only"),
+        "every": format_duration(spec.every),
+        "keep": format_duration(spec.keep),
+        **pick_fields(status, "backup_count", "running", "failure", "warning", "notes"),
+        "lastBackup": format_time(status.backups[-1].time) if status.backups else None,
+        "nextDue": format_time(status.next_due) if status.HasField("next_due") else None,
+        "overdue": view.overdue,
+        "notCovered": list(view.not_covered),
     }
 
 

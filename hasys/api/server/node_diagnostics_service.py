@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
@@ -32,6 +33,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.portable import IS_WINDOWS
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.util import backup_secrets
 from hasys.util.files import read_or_empty
 from hasys.util.offers import Offer
 from hasys.v1 import api_pb2 as api
@@ -246,11 +248,20 @@ class NodesService:
         caller = call.caller
         if caller.role != NODE or caller.forwarded:
             raise Denied(msg("api.offer_denied", "offered files are sent only to a node that is connected directly"))
+        if self._needs_secrets(caller.name, request.offer) and (
+            files := await asyncio.to_thread(backup_secrets.read_set, self._config.path, request.offer)
+        ):
+            return api.ReadOfferResponse(parts=[json.dumps(files).encode()])
         ranges = [(os.fsdecode(item.path), item.offset, item.length) for item in request.ranges]
         offer = Offer(self._config.run_dir, request.offer)
         parts = await asyncio.get_running_loop().run_in_executor(self._offer_threads, offer.read, caller.name, ranges)
         missing = [index for index, part in enumerate(parts) if part is None]
         return api.ReadOfferResponse(parts=[part or b"" for part in parts], missing=missing)
+
+    def _needs_secrets(self, node: str, name: str) -> bool:
+        """A group's backup secrets are always on offer to the group's nodes, under the name of their set."""
+        specs = (obj.group.spec for obj in self._machine.list("Group") if obj.group.spec.backup.secrets == name)
+        return bool(name) and any(candidate.name == node for spec in specs for candidate in spec.nodes)
 
     async def renew_certificate(
         self, request: api.RenewCertificateRequest, call: CallContext

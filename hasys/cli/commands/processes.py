@@ -174,6 +174,19 @@ def node_service(step: str, argument: str) -> None:
     )
 
 
+@node.command("backup-setup", hidden=True)
+@click.argument("step")
+@click.argument("arguments")
+def node_backup_setup(step: str, arguments: str) -> None:
+    """Run one step of 'hasys data backup' on this node. That command invokes this one on each node."""
+    from hasys.node.backup_setup.steps import get_handlers
+    from hasys.node.config_discovery import load_local_config
+    from hasys.node.step_runner import serve_step
+
+    words = ["hasys", "node", "backup-setup", step, arguments]
+    serve_step(words, lambda: get_handlers(load_local_config()), click.echo)
+
+
 @node.command("job", hidden=True)
 @click.argument("step")
 @click.argument("job_id", metavar="ID")

@@ -23,6 +23,7 @@ from hasys.api.schema.protobuf_time_conversion import (
     seconds,
 )
 from hasys.api.schema.replica_progress import describe_verification
+from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
 from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
@@ -280,6 +281,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         else group.active
     )
     mode = styled_state(displayed_failover_mode(group))
+    is_healthy = group.redundant and not any(list_backup_problems(group.backup, time_formatter))
     yield [
         Text(group.name, style="bold"),
         styled_state(group.phase),
@@ -287,7 +289,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         Text(standby or "-"),
         mode,
         Text(_format_group_bound(group)),
-        Text(_group_reason_cell(group, time_formatter), "" if group.redundant else "yellow"),
+        Text(_group_reason_cell(group, time_formatter), "" if is_healthy else "yellow"),
     ]
     if group.seats:
         yield from _farm_instance_rows(group.seats)
@@ -338,7 +340,7 @@ def _farm_instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str 
 
 
 def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> str:
-    """Return the REASON cell of a group: its reason, redundancy, failover settings, scheduled operations and drill."""
+    """Return the REASON cell of a group: its reason, redundancy, settings, scheduled operations, drill and backups."""
     stopped_note = (
         msg(
             "status_view.stopped_since",
@@ -358,16 +360,17 @@ def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> s
         _format_scheduled_operation(operation.type, operation.node, time_formatter(operation.at), operation.operation)
         for operation in group.planned
     ]
-    drill = [
+    notes = [
         *format_proof_notes(group, time_formatter),
         format_drill_summary(group.drill, time_formatter)
         if group.HasField("drill") and not repeats_proof(group)
         else "",
         format_overdue_drill(group.name) if group.drill_overdue else "",
+        *summarize_backups(group.backup, time_formatter),
     ]
     return "; ".join(
         translate(part)
-        for part in (get_prose(group, "reason"), stopped_note, _redundancy_notes(group), resume_note, *planned, *drill)
+        for part in (get_prose(group, "reason"), stopped_note, _redundancy_notes(group), resume_note, *planned, *notes)
         if part
     )
 

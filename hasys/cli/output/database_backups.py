@@ -33,7 +33,7 @@ def render_backups(status: pb.PostgreSQLBackupStatus) -> list[RenderableType]:
         )
         for backup in status.backups
     ]
-    lines = [_summarize(status), get_prose(status, "warning")]
+    lines = [summarize_status(status), get_prose(status, "warning")]
     if hidden := status.backup_count - len(rows):
         lines.insert(0, msg("database_backups.hidden", "older backups that are not shown: {count}", count=hidden))
     return [*([make_table(COLUMNS, rows)] if rows else []), *(Text(translate(line)) for line in lines if line)]
@@ -43,13 +43,13 @@ def describe_backups(database: api.DatabaseView) -> Iterator[str]:
     """Yield the lines about backups in the status of a database."""
     for replica in database.replicas:
         if replica.node == database.primary and replica.details.HasField("backup"):
-            yield _summarize(replica.details.backup)
+            yield summarize_status(replica.details.backup)
     for replica in database.replicas:
         if replica.details.backup.warning:
             yield concat(replica.node, ": ", get_prose(replica.details.backup, "warning"))
 
 
-def _summarize(status: pb.PostgreSQLBackupStatus) -> str:
+def summarize_status(status: pb.PostgreSQLBackupStatus) -> str:
     format_time = make_time_formatter()
     if latest := next((backup for backup in reversed(status.backups) if backup.in_history), None):
         parts = [

@@ -6,7 +6,7 @@ import importlib
 
 import click
 
-SUBCOMMANDS: tuple[str, ...] = ()
+SUBCOMMANDS = ("backup", "backups")
 """The modules of this package that define a command of the same name."""
 
 

@@ -1,0 +1,41 @@
+"""The notes about the backups of a group in its status."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hasys.api.schema.prose_fields import get_prose
+from hasys.cli.output.printing import TimeFormatter
+from hasys.model.backup_setup import describe_uncovered
+from hasys.model.coded_messages import msg
+from hasys.model.snapshots import UNDO
+from hasys.v1 import api_pb2 as api
+
+
+def summarize_backups(view: api.GroupBackupView, format_time: TimeFormatter) -> Iterator[str]:
+    """Yield the time of the last backup, and then the problems."""
+    if view.status.backups:
+        yield msg("backup_summary.last", "last backup {time}", time=format_time(view.status.backups[-1].time))
+    elif view.spec.repository:
+        yield msg("backup_summary.none", "no backup yet")
+    if view.status.running:
+        yield msg("database_backups.running", "a backup is running")
+    yield from list_backup_problems(view, format_time)
+
+
+def list_backup_problems(view: api.GroupBackupView, format_time: TimeFormatter) -> Iterator[str]:
+    status = view.status
+    if status.failure:
+        yield msg("backup_summary.failed", "the last backup failed: {reason}", reason=get_prose(status, "failure"))
+    if view.overdue:
+        yield msg("backup_summary.overdue", "a backup is overdue")
+    # A mass change stays in the status for a day of backups, or until a restore.
+    for backup in reversed(status.backups):
+        if backup.reason == UNDO or status.backups[-1].time.seconds - backup.time.seconds > 24 * 3600:
+            break
+        if backup.mass_change:
+            yield msg("backup_summary.mass_change", "mass change of files before {time}", time=format_time(backup.time))
+            break
+    yield from filter(None, (get_prose(status, "warning"), get_prose(status, "notes")))
+    if view.not_covered:
+        yield describe_uncovered(view.not_covered)

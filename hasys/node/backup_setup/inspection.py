@@ -1,0 +1,76 @@
+"""Find what this node lacks for the backups of a group."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
+
+from hasys.config import NodeConfig
+from hasys.directories.paths import METADATA_DIR
+from hasys.drill.disk_space import check_space_for_copy
+from hasys.linux.disks.mount_namespaces import mount_table
+from hasys.model.backup_setup import NodeFacts
+from hasys.model.directory_exclusions import Excluded, child_exclusion, parse_exclusions
+from hasys.model.errors import Refused
+from hasys.model.mount_table import Mount
+from hasys.model.protected_paths import is_within
+from hasys.node.backup_setup.packages import list_missing
+from hasys.util import backup_secrets
+
+_REFLINK_TYPES = ("xfs", "btrfs")
+_LOCAL_TYPES = (*_REFLINK_TYPES, "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "zfs")
+
+
+def inspect(config: NodeConfig, repository: str, programs: list[str], directories: dict[str, list[str]]) -> NodeFacts:
+    real_path = os.path.realpath(repository) if repository.startswith("/") else ""
+    return NodeFacts(
+        list_missing(programs),
+        tuple(backup_secrets.list_sets(config.path, repository)),
+        real_path,
+        is_local_disk=bool(real_path) and any(mount.type in _LOCAL_TYPES for mount in _list_mounts(real_path)[-1:]),
+        space_problem=explain_missing_space(directories),
+    )
+
+
+def explain_missing_space(directories: Mapping[str, list[str]]) -> str:
+    """Return why the clones of these directories, each with its exclusions, would not fit, or ""."""
+    paths_by_disk = defaultdict(list)
+    for path in filter(os.path.isdir, directories):
+        for disk in [mount for mount in _list_mounts(path) if not mount.type.startswith("fuse")][-1:]:
+            if disk.type not in _REFLINK_TYPES:
+                paths_by_disk[disk.device].append(path)
+    for paths in paths_by_disk.values():
+        with suppress(Refused):  # If a copy of the whole disk fits, no file has to be examined.
+            check_space_for_copy(paths[0], shutil.disk_usage(paths[0]).used)
+            continue
+        try:
+            check_space_for_copy(paths[0], sum(_measure(path, directories[path]) for path in paths))
+        except Refused as error:
+            return str(error)
+    return ""
+
+
+def _list_mounts(path: str) -> list[Mount]:
+    """Return the mounts at and above a path. The last one is visible."""
+    mounts = (mount for mount in mount_table() if mount.point == "/" or is_within(path, mount.point))
+    return sorted(mounts, key=lambda mount: len(mount.point))
+
+
+def _measure(path: str, excluded: list[str]) -> int:
+    size, pending = 0, [(os.fsencode(path), parse_exclusions([*excluded, METADATA_DIR]))]
+    while pending:
+        directory, parent = pending.pop()
+        with suppress(OSError), os.scandir(directory) as entries:
+            for entry in entries:
+                with suppress(OSError):  # The service keeps deleting files.
+                    is_directory = entry.is_dir(follow_symlinks=False)
+                    if isinstance(state := child_exclusion(parent, entry.name, is_directory), Excluded):
+                        continue
+                    if is_directory:
+                        pending.append((entry.path, state))
+                    info = entry.stat(follow_symlinks=False)
+                    size += info.st_blocks * 512 // (1 if is_directory else info.st_nlink or 1)
+    return size
