@@ -61,16 +61,23 @@ def sign(
 class S3Connection:
     """One HTTP connection to a bucket. Its methods raise ``Refused``, after which it must be closed."""
 
-    def __init__(self, location: ArbiterLocation, directory: Path, timeout: float) -> None:
+    def __init__(
+        self,
+        location: ArbiterLocation,
+        directory: Path,
+        timeout: float,
+        keys: str = CREDENTIALS_FILE,
+        ca_file: str = CA_FILE,
+    ) -> None:
         """Load the credentials and the optional CA certificate from ``directory``. ``timeout`` is in seconds."""
         self._location = location
-        self._credentials = _load_credentials(directory / CREDENTIALS_FILE)
+        self._credentials = _load_credentials(directory / keys)
         url = urlsplit(location.endpoint)
         self._host = url.netloc.removesuffix(":443" if url.scheme == "https" else ":80")
         self._http = http.client.HTTPConnection(self._host, timeout=timeout)
         if url.scheme == "https":
             with self._translating_errors():
-                ca = directory / CA_FILE
+                ca = directory / ca_file
                 context = create_verifying_context(ca if ca.exists() else None)
             self._http = http.client.HTTPSConnection(self._host, timeout=timeout, context=context)
 

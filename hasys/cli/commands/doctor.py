@@ -24,6 +24,7 @@ from hasys.node.doctor.application_settings import check_application_settings
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.audit_log import check_audit_log
+from hasys.node.doctor.backups import check_backups
 from hasys.node.doctor.bgp import check_bgp
 from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
@@ -211,6 +212,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_keepalived_adoptions(config)
         yield from check_saved_virtual_ips(config)
         yield from check_batch_space(config)
+        yield from check_backups(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
     yield from check_policy_change(config)
