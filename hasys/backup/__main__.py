@@ -13,6 +13,7 @@ from hasys.backup.supervision import run_restic
 from hasys.drill import namespaces
 from hasys.util import dataclass_json
 
+_BACKGROUND_COMMANDS = ("backup", "check", "forget", "prune")
 NICE, WEIGHT = 10, 10
 """About a tenth of an ordinary share. With the lowest priority, a backup on a busy node would never end."""
 
@@ -38,7 +39,7 @@ def _give_way(request: jobs.Request) -> None:
         cgroup.mkdir(parents=True, exist_ok=True)
         (cgroup / "cgroup.procs").write_text("0")
     # Someone is waiting for a listing or a restore.
-    is_background = isinstance(request.job, jobs.SurveyJob) or request.job.argv[1] in ("backup", "check", "forget")
+    is_background = isinstance(request.job, jobs.SurveyJob) or request.job.argv[1] in _BACKGROUND_COMMANDS
     os.setpriority(os.PRIO_PROCESS, 0, max(os.getpriority(os.PRIO_PROCESS, 0), NICE if is_background else 0))
     for name in ("cpu.weight", "io.weight") if request.cgroup and is_background else ():
         with suppress(OSError):  # The controller is not enabled.
@@ -49,12 +50,15 @@ def _give_way(request: jobs.Request) -> None:
 def _survey(job: jobs.SurveyJob) -> int:
     from hasys.backup.mounts import enter_view
     from hasys.backup.survey import Survey, take_survey
+    from hasys.directories.paths import RESTORE_MARKER
 
     references = []
     for file in job.references:
         with suppress(dataclass_json.DecodeError):
             references.append(dataclass_json.decode(Survey, Path(file).read_bytes()))
     enter_view(job.view, [job.output])
+    if any(RESTORE_MARKER in os.listxattr(path) for path in job.view.trees):
+        return jobs.MIXED_DATA
     survey, summary = take_survey(list(job.view.trees), job.time, references)
     Path(job.output).write_bytes(dataclass_json.encode(survey))
     sys.stdout.buffer.write(dataclass_json.encode(summary))

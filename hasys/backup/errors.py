@@ -60,6 +60,7 @@ DENIED_PATTERN = (
 _PATTERNS: dict[type[RepositoryError], str] = {
     WrongPassphrase: r"wrong password",
     RepositoryLocked: r"repository is already locked",
+    RepositoryError: r"restic-temp-pack.*no space",  # The directory for temporary files is full.
     RepositoryFull: FULL_PATTERN,
     AccessDenied: DENIED_PATTERN,
     RepositoryUnreachable: r"connection (refused|reset|lost|closed)|no route to|is unreachable|timed out|i/o timeout"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-STALLED, DISK_LOW, FILES_MISSING, HELPER_FAILED = 70, 71, 72, 73
+STALLED, DISK_LOW, FILES_MISSING, HELPER_FAILED, MIXED_DATA = 70, 71, 72, 73, 74
 """The helper's own exit statuses. Any other is that of restic."""
 UNREADABLE_DATA = 3
 TARGET_PATH = "/run/hasys-backup"
@@ -62,6 +62,8 @@ class Summary:
     changed_share: float
     mass_changes: Mapping[str, float]
     """The share of overwritten and removed files in each directory where it is unusual."""
+    intact_time: float = 0.0
+    """The time of the last survey before those changes began."""
 
 
 @dataclass(frozen=True, slots=True)

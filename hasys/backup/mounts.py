@@ -13,8 +13,12 @@ from hasys.drill import namespaces
 from hasys.linux.syscalls import call_libc
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
 
-_SYSTEM_TREES = ("/proc", "/sys", "/dev", "/etc", "/usr", "/root", "/snap")
-_SYSTEM_PATHS = ("/run", "/tmp", "/var/lib")  # noqa: S108
+_SYSTEM_TREES = ("/proc", "/sys", "/dev", "/snap")
+_SYSTEM_PATHS = (
+    "/run", "/tmp", "/var/lib", "/root/.ssh", "/usr/bin", "/usr/lib", "/usr/local/share", "/usr/share/ca-certificates",  # noqa: S108
+    "/etc/hosts", "/etc/resolv.conf", "/etc/passwd", "/etc/group", "/etc/ssh", "/etc/ssl/certs", "/etc/pki",
+)  # fmt: skip
+"""What restic and ssh read. A group's disk can be mounted elsewhere below /usr or /etc."""
 _DETACH = 2
 
 

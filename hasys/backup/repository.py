@@ -34,7 +34,7 @@ QUERY_STALL_SECONDS, TRANSFER_STALL_SECONDS = 45.0, 300.0
 QUERY_RETRIES, TRANSFER_RETRIES = 3, 7
 STALE_LOCK_SECONDS = 30 * 60
 """The age at which restic considers a lock abandoned. A live process renews its lock every five minutes."""
-_TRANSFERS = ("backup", "restore", "check", "forget")
+_TRANSFERS = ("backup", "restore", "check", "forget", "prune")
 _ID = re.compile(r"[0-9a-f]{4,64}")
 _NO_SNAPSHOT = re.compile(r"no matching ID|not a snapshot id|<snapshot/\w+>.*(no such file|not exist)|load snapshot")
 _NO_FILE = re.compile(r"not found in snapshot")
@@ -163,6 +163,10 @@ class Repository:
         if snapshots:
             options = () if repack else ("--max-repack-size=0",)
             self._check(await self._run_with_lock("forget", "--prune", *options, *map(_check_id, snapshots)))
+
+    async def prune(self) -> None:
+        """Delete the data that failed uploads have left behind."""
+        self._check(await self._run_with_lock("prune", "--max-repack-size=0"))
 
     async def check(self, part: int = 1, parts: int = 1) -> None:
         """Check the structure of the repository, and read one of ``parts`` equal parts of its data."""

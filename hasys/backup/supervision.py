@@ -43,6 +43,7 @@ def run_restic(job: ResticJob) -> int:
 def _has_room_for_cache(cache: str) -> bool:
     try:
         os.makedirs(cache, 0o700, exist_ok=True)
+        os.utime(cache)  # The agent removes a cache that is not in use.
         disk = shutil.disk_usage(cache)
     except OSError:
         return False

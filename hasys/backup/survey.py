@@ -12,6 +12,8 @@ import stat
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache
+from typing import NamedTuple
 
 from hasys.backup.jobs import Summary
 
@@ -22,9 +24,13 @@ DIRECTORY_THRESHOLD, SUBDIRECTORY_THRESHOLD = 0.3, 0.8
 """By how much the share of lost files must exceed the usual one."""
 MIN_LOST_FILES, MIN_LOST_BYTES = 5, 1 << 20
 """A smaller loss is never a mass change."""
-IDLE_SECONDS = 7 * 86_400
+DAY_SECONDS = 86_400
+IDLE_SECONDS = 7 * DAY_SECONDS
+MIN_GRADUAL_SHARE = 0.02
+ROUTINE_DAYS, ROUTINE_MEMORY_SECONDS, ROUTINE_TOLERANCE_SECONDS = 3, 22 * DAY_SECONDS, 5400
+"""A loss is routine once it has happened on that many days at about the same time of day."""
 MIN_HISTORY, MAX_HISTORY = 12, 168
-_VOLATILE_NAMES = frozenset({"cache", ".cache", "tmp", "temp", "sessions", "pg_wal", "#innodb_redo"})
+_VOLATILE_NAMES = frozenset({"cache", ".cache", "tmp", "temp", "sessions", "log", "logs", "pg_wal", "#innodb_redo"})
 """Subdirectories that applications empty by themselves."""
 
 
@@ -41,6 +47,23 @@ class Sample:
 
 
 @dataclass(frozen=True, slots=True)
+class Loss:
+    """The share of files that were lost in the interval that began at ``time``."""
+
+    time: float
+    share: float
+
+
+class _Comparison(NamedTuple):
+    """Shares of an area's files."""
+
+    changed: float
+    lost: float
+    lost_idle: float
+    """The lost files that had not changed for a day. No file counts twice in a day, so these shares can be added."""
+
+
+@dataclass(frozen=True, slots=True)
 class Area:
     """A replicated directory, or one of its immediate subdirectories."""
 
@@ -49,6 +72,10 @@ class Area:
     samples: Mapping[str, Sample]
     history: tuple[float, ...] = ()
     """The share of lost files in each of the last intervals."""
+    peaks: tuple[Loss, ...] = ()
+    """The losses above the threshold, from which a nightly job is recognized."""
+    gradual: tuple[Loss, ...] = ()
+    """The losses of idle files in the last day that have not caused an alert yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,24 +113,42 @@ def take_survey(directories: Sequence[str], time: float, references: Sequence[Su
     The first reference is the previous survey. A return to the state of any other one is no mass change.
     """
     areas: dict[str, Area] = {}
-    files, sizes, mass_changes, changed, total = {}, {}, {}, 0.0, 0
+    mass_changes: dict[str, float] = {}
+    files, sizes, changed, total, began = {}, {}, 0.0, 0, time
     for directory in directories:
         files[directory], sizes[directory] = _scan(directory, areas)
     for path, before in references[0].areas.items() if references else ():
         if before.directory not in directories:
             continue
-        changed_share, lost_share = _compare(before, references[0].time)
-        if path == before.directory:
-            changed, total = changed + changed_share * before.files, total + before.files
-        limit = _usual(before.history) + (DIRECTORY_THRESHOLD if path == before.directory else SUBDIRECTORY_THRESHOLD)
-        if lost_share >= limit:
-            if any(_has_returned(other, path, before.directory) for other in references[1:]):
-                lost_share = 0.0
-            elif before.directory not in mass_changes:
-                mass_changes[os.fsencode(path).decode(errors="replace")] = lost_share
+        comparison, is_whole = _compare(before, references[0].time), path == before.directory
+        if is_whole:
+            changed, total = changed + comparison.changed * before.files, total + before.files
+        record, loss = _judge(
+            before, comparison, references[0].time, DIRECTORY_THRESHOLD if is_whole else SUBDIRECTORY_THRESHOLD
+        )
+        if loss and any(_has_returned(other, path, before.directory) for other in references[1:]):
+            record = replace(before, gradual=())
+        elif loss and before.directory not in mass_changes:
+            mass_changes[os.fsencode(path).decode(errors="replace")], began = loss.share, min(began, loss.time)
         if path in areas:
-            areas[path] = replace(areas[path], history=(*before.history, round(lost_share, 2))[-MAX_HISTORY:])
-    return Survey(time, areas), Summary(files, sizes, changed / (total or 1), mass_changes)
+            areas[path] = replace(record, files=areas[path].files, samples=areas[path].samples)
+    return Survey(time, areas), Summary(files, sizes, changed / (total or 1), mass_changes, began)
+
+
+def _judge(area: Area, comparison: _Comparison, since: float, threshold: float) -> tuple[Area, Loss | None]:
+    """Return the area with the interval in its records, and the mass change if there is one."""
+    peaks = [peak for peak in area.peaks if since - peak.time < ROUTINE_MEMORY_SECONDS]
+    usual = max(_usual(area.history), _routine(peaks, since))
+    gradual = [loss for loss in area.gradual if since - loss.time < DAY_SECONDS]
+    if (unexplained := comparison.lost_idle - _routine(peaks, since)) >= MIN_GRADUAL_SHARE:
+        gradual.append(Loss(since, unexplained))
+    total, found = sum(loss.share for loss in gradual), None
+    if comparison.lost >= usual + threshold or total >= threshold:
+        found, gradual = Loss(gradual[0].time if gradual else since, min(1.0, max(total, comparison.lost))), []
+    if comparison.lost >= threshold:
+        peaks.append(Loss(since, comparison.lost))
+    history = (*area.history, round(comparison.lost, 2))[-MAX_HISTORY:]
+    return replace(area, history=history, peaks=tuple(peaks[-MAX_HISTORY:]), gradual=tuple(gradual)), found
 
 
 def walk_files(directory: str) -> Iterator[os.DirEntry[str]]:
@@ -142,20 +187,27 @@ def _read_sample(path: str) -> Sample | None:
         info = os.lstat(path)
     except OSError:
         return None
-    if not stat.S_ISREG(info.st_mode) or os.path.realpath(path) != path:
+    if not stat.S_ISREG(info.st_mode) or not _is_free_of_links(os.path.dirname(path)):
         return None
     with open(path, "rb") as file:
         start = file.read(TEXT_BYTES)
     return Sample(info.st_size, int(info.st_mtime), start[:HEAD_BYTES].hex(), zlib.crc32(start))
 
 
-def _compare(area: Area, time: float) -> tuple[float, float]:
-    """Return the share of the area's files that have changed since ``time``, and of those whose content is lost."""
+@cache
+def _is_free_of_links(directory: str) -> bool:
+    return os.path.realpath(directory) == directory
+
+
+def _compare(area: Area, time: float) -> _Comparison:
+    """Compare the present files with their samples from ``time``."""
     changed = [(path, old, new) for path, old in area.samples.items() if (new := _read_sample(path)) != old]
-    lost = [old.size for path, old, new in changed if new is None or _is_overwritten(path, old, new, time)]
+    lost = [old for path, old, new in changed if new is None or _is_overwritten(path, old, new, time)]
     count = len(area.samples) or 1
-    is_notable = len(lost) >= MIN_LOST_FILES or (len(lost) == count and sum(lost) >= MIN_LOST_BYTES)
-    return len(changed) / count, len(lost) / count if is_notable else 0.0
+    if len(lost) < MIN_LOST_FILES and (len(lost) < count or sum(old.size for old in lost) < MIN_LOST_BYTES):
+        lost = []
+    idle = sum(time - old.mtime > DAY_SECONDS for old in lost)
+    return _Comparison(len(changed) / count, len(lost) / count, idle / count)
 
 
 def _is_overwritten(path: str, old: Sample, new: Sample, time: float) -> bool:
@@ -177,6 +229,17 @@ def _usual(history: Sequence[float]) -> float:
     return shares[len(shares) // 4]
 
 
+def _routine(peaks: Sequence[Loss], time: float) -> float:
+    """Return the share that a nightly or weekly job removes at this time of day."""
+    by_day = {
+        days: peak.share
+        for peak in peaks
+        if (days := round((time - peak.time) / DAY_SECONDS))
+        and abs(time - peak.time - days * DAY_SECONDS) <= ROUTINE_TOLERANCE_SECONDS
+    }
+    return sorted(by_day.values())[-ROUTINE_DAYS] if len(by_day) >= ROUTINE_DAYS else 0.0
+
+
 def _has_returned(survey: Survey, path: str, directory: str) -> bool:
     area = survey.areas.get(path) or survey.areas.get(directory)
-    return area is not None and area.files > 0 and _compare(area, survey.time)[1] < DIRECTORY_THRESHOLD
+    return area is not None and area.files > 0 and _compare(area, survey.time).lost < DIRECTORY_THRESHOLD

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -13,6 +14,7 @@ METADATA_PATH = "/run/hasys-backup"
 """The directory of a snapshot that holds everything except the group's data."""
 SCHEDULED, REQUESTED, UNDO = "scheduled", "requested", "undo"
 """The reasons for a snapshot. The last one preserves the state before a restore."""
+INTACT_LABEL = "intact"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,11 @@ class Snapshot:
     def short_id(self) -> str:
         return self.id[:8]
 
+    @property
+    def last_intact(self) -> str:
+        """With a mass change, the ID of the last snapshot before it. A gradual change spans several snapshots."""
+        return self.labels.get(INTACT_LABEL, self.previous)
+
 
 @dataclass(frozen=True, slots=True)
 class Entry:
@@ -67,21 +74,39 @@ def format_time(time: float) -> str:
     return f"{datetime.fromtimestamp(time, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def select_snapshot(snapshots: Sequence[Snapshot], *, backup_id: str = "", time: float | None = None) -> Snapshot:
+def select_snapshot(
+    snapshots: Sequence[Snapshot], *, backup_id: str = "", time: float | None = None, owner: str = ""
+) -> Snapshot:
     """Return the snapshot whose ID begins with ``backup_id``, or else the last one up to ``time``, or else the last.
 
     A snapshot from before a restore has the state that someone wanted to be rid of, so only its ID selects it. Times
-    are displayed in whole seconds, so they are compared in whole seconds. Raises :class:`Refused`.
+    are displayed in whole seconds, so they are compared in whole seconds. With ``owner``, the snapshots of other
+    groups of that name count only from before its first one. Raises :class:`Refused`.
     """
     if backup_id:
         return _select_by_id(snapshots, backup_id)
     candidates = sorted((item for item in snapshots if item.reason != UNDO), key=lambda item: item.time)
+    first_own = next((item.time for item in candidates if item.owner == owner), math.inf)
+    candidates = [item for item in candidates if item.owner == owner or item.time < first_own]
     if not candidates:
         raise NotFound(msg("group_backup.none", "the repository has no backup of this group"))
-    if earlier := [item for item in candidates if time is None or int(item.time) <= time]:
+    if time is None:
+        return _select_last(candidates, snapshots)
+    if earlier := [item for item in candidates if int(item.time) <= time]:
         return earlier[-1]
     oldest = format_time(candidates[0].time)
     raise NotFound(msg("group_backup.none_that_old", "no backup is that old; the oldest is from {time}", time=oldest))
+
+
+def _select_last(candidates: Sequence[Snapshot], snapshots: Sequence[Snapshot]) -> Snapshot:
+    """A snapshot that another one has followed is not the last, even if a wrong clock gave it the latest time."""
+    followed, predecessors = set[str](), {item.id: item.previous for item in snapshots}
+    for item in candidates:
+        earlier = item.previous
+        while earlier and earlier not in followed:
+            followed.add(earlier)
+            earlier = predecessors.get(earlier, "")
+    return max(reversed(candidates), key=lambda item: (item.id not in followed, item.time))
 
 
 def _select_by_id(snapshots: Sequence[Snapshot], prefix: str) -> Snapshot:
