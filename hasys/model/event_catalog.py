@@ -895,6 +895,38 @@ _REASONS = (
         advice="Fix the problem in the message, then run `hasys drill`.",
     ),
     EventReason(
+        "GroupBackupCompleted", N, "{node} completed backup {cause} of {group}",
+        meaning="The first backup of the group succeeded, or the first one after a failure or a delay.",
+    ),
+    EventReason(
+        "GroupBackupFailed", W, "{node} could not back up {group}: {cause}",
+        meaning="A backup of the group failed. The service is not affected. hasys retries a scheduled backup after a "
+        "minute, and then at growing intervals of up to 30 minutes.",
+        advice="Correct the cause, and run `hasys data backup GROUP`.",
+    ),
+    EventReason(
+        "GroupBackupOverdue", W, "the backup of {group} is overdue: {cause}",
+        meaning="A scheduled backup is late by its interval, but by at least 10 minutes and at most 6 hours.",
+        advice="`hasys status` shows whether a backup is running or has failed.",
+    ),
+    EventReason(
+        "MassChangeDetected", C, "unusually many files of {group} were overwritten, renamed or removed: {cause}",
+        meaning="A backup found that much of a directory has lost its content, as after ransomware, a mistake or a "
+        "large upgrade. The backup before the change is kept 30 days longer than others.",
+        advice="If the change was not intended, remove its cause, and restore the backup in the message. "
+        "`hasys data backups GROUP` lists all backups.",
+    ),
+    EventReason(
+        "BackupMaintenanceFailed", W, "{node} could not check or clean up the backups of {group}: {cause}",
+        meaning="The daily check of the repository failed, or the deletion of expired backups. Backups continue.",
+        advice="Correct the cause. If the repository refuses deletions on purpose, run "
+        "`hasys data backup GROUP --append-only`.",
+    ),
+    EventReason(
+        "BackupMaintenancePassed", N, "the backups of {group} passed their check again",
+        meaning="The check of the repository and the deletion of expired backups succeeded after a failure.",
+    ),
+    EventReason(
         "MonitorFailed", W, "monitor {resource} failed on {node}: {cause}",
         meaning="The monitor reached its limit of consecutive failures, and has used up its restarts, if it has any. "
         "Its action follows.",

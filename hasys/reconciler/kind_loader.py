@@ -18,6 +18,7 @@ from anyio import to_thread
 
 import hasys
 from hasys.api.schema.kinds import RESOURCES, ref_of
+from hasys.api.schema.node_steps.backup_steps import SERVICE as BACKUPS
 from hasys.reconciler import kinds
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.components import Components
@@ -28,8 +29,8 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 LATE_PACKAGES = (
-    "adoption", "api.schema", "comparison", "directories", "importing", "linux", "model", "monitors", "ocf",
-    "reconciler", "resources", "util",
+    "adoption", "api.schema", "backup", "comparison", "directories", "importing", "linux", "model", "monitors",
+    "ocf", "reconciler", "resources", "util",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (
@@ -57,7 +58,7 @@ def keep_late_sources() -> None:
 
 def import_kind(field: str) -> _Wire | None:
     """Import all the code of a kind, and return the function that creates its node services, if it has any."""
-    if field != COMPARISON:
+    if field not in (COMPARISON, BACKUPS):
         load_implementation(field)
     return import_module(f"{kinds.__name__}.{field}").wire if field in _WIRED_KINDS else None
 
@@ -66,6 +67,7 @@ def import_all_kinds() -> None:
     for kind in RESOURCES.values():
         import_kind(kind.field)
     import_kind(COMPARISON)
+    import_kind(BACKUPS)
 
 
 class KindLoader:
@@ -73,7 +75,7 @@ class KindLoader:
 
     def __init__(self, agent: Components, apply: Callable[[WatchBatch], None]) -> None:
         self._agent, self._apply = agent, apply
-        self._unloaded = {COMPARISON, *(kind.field for kind in RESOURCES.values())}
+        self._unloaded = {COMPARISON, BACKUPS, *(kind.field for kind in RESOURCES.values())}
         self._lock = anyio.Lock()  # Concurrent imports can deadlock.
         self._limiter = anyio.CapacityLimiter(1)  # A hung disk may occupy all of the shared threads.
         self._held_groups = agent.held_groups
@@ -91,12 +93,21 @@ class KindLoader:
                 self._unloaded.remove(field)
 
     async def load_comparison(self) -> None:
-        await anyio.sleep(COMPARISON_DELAY_SECONDS)
-        await self.load(COMPARISON)
+        await self._load_after_start(COMPARISON)
 
     async def load_kinds_of(self, changes: Iterable[_Change]) -> None:
         for obj, _ in changes:
             await self.load(obj.WhichOneof("kind") or "")
+            self._load_backups_soon(obj)
+
+    def _load_backups_soon(self, obj: pb.Object) -> None:
+        """No group needs that code to start, so none waits for it."""
+        if BACKUPS in self._unloaded and obj.group.spec.HasField("backup"):
+            self._agent.tasks.start_soon(self._load_after_start, BACKUPS)
+
+    async def _load_after_start(self, field: str) -> None:
+        await anyio.sleep(COMPARISON_DELAY_SECONDS)
+        await self.load(field)
 
     async def load_kinds_with_leftovers(self) -> None:
         """Load the kinds that must finish the work of an earlier agent, even if no store or disk cache names them."""
@@ -110,6 +121,8 @@ class KindLoader:
         All changes of such a group wait, because an assignment that overtook a resource would start the group without
         it. The other groups do not wait, so an import never delays their failover.
         """
+        for obj, _ in batch.changes:
+            self._load_backups_soon(obj)
         if groups := {_group_of(obj) for obj, _ in batch.changes if obj.WhichOneof("kind") in self._unloaded}:
             if not self._held_groups:
                 self._agent.tasks.start_soon(self._release_held_changes)

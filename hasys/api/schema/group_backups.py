@@ -68,6 +68,11 @@ def backup_nodes(group: pb.Group, nodes: Mapping[str, pb.Node]) -> list[str]:
     return [*standbys, active] if active else standbys
 
 
+def owner_of(group: pb.Group) -> str:
+    """Return what marks the group's snapshots. A UID alone is a log index, which another cluster may have too."""
+    return f"{group.metadata.uid}-{group.metadata.created.ToNanoseconds():x}"
+
+
 def current_status(group: pb.Group) -> pb.GroupBackupStatus:
     """Return the stored status, or an empty one if that describes a former repository."""
     status = group.status.backup

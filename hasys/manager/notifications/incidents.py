@@ -65,6 +65,8 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "NameWritten": ("NameNotWritten",),
     "ServerTakenIn": ("ServerLeftOut",),
     "StandbyMatches": ("StandbyDiffers",),
+    "GroupBackupCompleted": ("GroupBackupFailed", "GroupBackupOverdue"),
+    "BackupMaintenancePassed": ("BackupMaintenanceFailed",),
     "DrillPassed": ("DrillFailed",),
     "OathEnded": ("OathSworn",),
     "OathAdopted": ("OathSworn",),

@@ -67,6 +67,11 @@ def _make_group_reader(value: Callable[[api.GroupView], float], required_field: 
     return lambda status: (((g.name,), float(value(g))) for g in status.groups if _has_field(g, required_field))
 
 
+def _newest_backup(group: api.GroupView) -> pb.GroupBackupInfo:
+    backups = group.backup.status.backups
+    return backups[-1] if backups else pb.GroupBackupInfo()
+
+
 def _has_field(view: Message, required_field: str) -> bool:
     return not required_field or view.HasField(required_field)
 
@@ -398,6 +403,48 @@ ALL_METRICS = (
         ("group",),
         "Time that the last drill took to start the group.",
         _make_group_reader(lambda g: seconds(g.drill.took), "drill"),
+    ),
+    Metric(
+        "hasys_group_backup_time_seconds",
+        G,
+        ("group",),
+        "Time of the newest backup, as Unix time. 0 if there is none.",
+        _make_group_reader(lambda g: _newest_backup(g).time.seconds, "backup"),
+    ),
+    Metric(
+        "hasys_group_backup_size_bytes",
+        G,
+        ("group",),
+        "Size of the files in the newest backup.",
+        _make_group_reader(lambda g: _newest_backup(g).size_bytes, "backup"),
+    ),
+    Metric(
+        "hasys_group_backup_changed_ratio",
+        G,
+        ("group",),
+        "Share of the files that changed between the two newest backups.",
+        _make_group_reader(lambda g: _newest_backup(g).changed_share, "backup"),
+    ),
+    Metric(
+        "hasys_group_backup_mass_change",
+        G,
+        ("group",),
+        "1 if the newest backup found a mass change.",
+        _make_group_reader(lambda g: _newest_backup(g).mass_change, "backup"),
+    ),
+    Metric(
+        "hasys_group_backup_overdue",
+        G,
+        ("group",),
+        "1 if a scheduled backup is late.",
+        _make_group_reader(lambda g: g.backup.overdue, "backup"),
+    ),
+    Metric(
+        "hasys_group_backup_failed",
+        G,
+        ("group",),
+        "1 if the last backup or the last check of the repository failed.",
+        _make_group_reader(lambda g: bool(g.backup.status.failure or g.backup.status.warning), "backup"),
     ),
     Metric(
         "hasys_resource_state",

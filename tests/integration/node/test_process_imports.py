@@ -35,13 +35,13 @@ def remove_package_and_import(lock):
     from hasys.adoption.registry import load_product
     from hasys.api.schema.kinds import RESOURCES
     from hasys.model.adoption import PRODUCT_NAMES
-    from hasys.reconciler.kind_loader import COMPARISON, import_kind
+    from hasys.reconciler.kind_loader import BACKUPS, COMPARISON, import_kind
 
     assert hasys.__path__ == [os.path.abspath("hasys")]
     os.unlink("hasys")
     before = set(sys.modules)
     loads = [(import_kind, kind.field) for kind in RESOURCES.values()] + [(load_product, p) for p in PRODUCT_NAMES]
-    loads.append((import_kind, COMPARISON))
+    loads += (import_kind, COMPARISON), (import_kind, BACKUPS)
     for load, name in loads:  # An import cycle may show only if its module comes first.
         if not os.fork():
             load(name)

@@ -10,18 +10,20 @@ from hasys.api.schema.node_steps.replies import shorter_lengths
 from hasys.model.coded_messages import msg
 from hasys.model.snapshots import Snapshot
 
+SERVICE = "backups"
+"""The name under which the agent loads the handlers, as if they belonged to a kind."""
 _DONE = msg("group_backup.step_done", "done")
 _QUERY = InAgent(
     _DONE,
     lambda seconds: msg(
         "group_backup.query_timeout", "the repository did not answer in {seconds:g} s", seconds=seconds
     ),
-    kind="backups",
+    kind=SERVICE,
 )
 _WORK = InAgent(
     _DONE,
     lambda _: msg("group_backup.continues", "the work continues; 'hasys data backups' will show its result"),
-    kind="backups",
+    kind=SERVICE,
 )
 
 

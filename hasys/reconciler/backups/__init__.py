@@ -1,0 +1,1 @@
+"""The scheduled and requested backups of groups on this node."""

@@ -1,0 +1,21 @@
+"""The node service that backs up groups. The agent loads it like a kind, when a group or a step needs it."""
+
+from __future__ import annotations
+
+from hasys.api.schema.node_steps import backup_steps
+from hasys.reconciler.backups.interfaces import BACKUPS
+from hasys.reconciler.backups.service import BackupService
+from hasys.reconciler.components import Components
+
+
+async def wire(agent: Components) -> None:
+    agent.services[BACKUPS] = service = BackupService(agent)
+    agent.step_handlers.update(
+        [
+            backup_steps.back_up.handled_by(service.back_up),
+            backup_steps.check_repository.handled_by(service.check_repository),
+            backup_steps.list_snapshots.handled_by(service.list_snapshots),
+            backup_steps.open_repository.handled_by(service.open_repository),
+        ]
+    )
+    agent.start(service)
