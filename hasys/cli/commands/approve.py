@@ -102,9 +102,9 @@ def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
     if {"data", "backup"} <= words and chooses_repository:
         yield msg(
             "cli_approve.exports_data",
-            "WARNING: all data of the group and the cluster's configuration, with its keys, go to the repository, "
-            "where the requester can read them. Approve only if you know the repository and would trust the requester "
-            "as root.",
+            "WARNING: all data of the group and the cluster's configuration, with its passwords, go to the "
+            "repository, where the requester can read them. Approve only if you know the repository and would trust "
+            "the requester as root.",
         )
     if {"data", "backup"} <= words and words & {"--off", "--every", "--keep", "--no-append-only"}:
         yield msg(
