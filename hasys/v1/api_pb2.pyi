@@ -592,6 +592,7 @@ class ReadTaskFileRequest(_message.Message):
     node: _builtins.str
     id: _builtins.str
     name: _builtins.str
+    """One of Task.files, or /dev/stdout for the whole standard output."""
     offset: _builtins.int
     """In bytes."""
     def __init__(

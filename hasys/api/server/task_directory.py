@@ -30,6 +30,8 @@ KEPT_TASKS = 100
 START_SECONDS = 120
 """The time within which the runner of a started task must appear."""
 MAX_OUTPUT_BYTES, MAX_ERROR_BYTES, FILE_CHUNK_BYTES = 1 << 20, 1 << 16, 1 << 20
+STANDARD_OUTPUT = "/dev/stdout"
+"""The name under which the whole output can be read like a file. A task itself holds only the end."""
 
 
 class TaskDirectory:
@@ -80,12 +82,12 @@ class TaskDirectory:
 
     def read_file(self, name: str, offset: int) -> bytes | None:
         """Return part of a file that the command wrote, or None if there is no such file."""
-        for file in self._result_files():
-            if file.name == name:
-                with file.open("rb") as stream:
-                    stream.seek(min(offset, file.stat().st_size))
-                    return stream.read(FILE_CHUNK_BYTES)
-        return None
+        files = {file.name: file for file in self._result_files()} | {STANDARD_OUTPUT: self.output_file}
+        if (file := files.get(name)) is None or not file.exists():
+            return None
+        with file.open("rb") as stream:
+            stream.seek(min(offset, file.stat().st_size))
+            return stream.read(FILE_CHUNK_BYTES)
 
     def finish(self, task: api.Task, state: str) -> None:
         """Record the end of a task, and delete its input, which can contain passwords."""

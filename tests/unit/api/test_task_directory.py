@@ -71,3 +71,13 @@ def test_symbolic_link_in_the_working_directory_is_not_served(tmp_path, set_time
     directory = create(tmp_path, "a", "Succeeded")
     (directory.work_dir / "link").symlink_to(directory.path / "task")
     assert directory.read_file("link", 0) is None
+
+
+def test_output_beyond_the_limit_can_be_read_in_parts(tmp_path):
+    directory, name = create(tmp_path, "a", "Succeeded"), task_directory.STANDARD_OUTPUT
+    assert directory.read_file(name, 0) is None
+    output = b"[" + b" " * task_directory.MAX_OUTPUT_BYTES + b"]"
+    directory.output_file.write_bytes(output)
+    first = directory.read_file(name, 0)
+    assert first + directory.read_file(name, len(first)) == output
+    assert directory.read_file(name, len(output)) == b""
