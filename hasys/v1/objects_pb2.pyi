@@ -612,6 +612,8 @@ class GroupBackupInfo(_message.Message):
     CHANGED_SHARE_FIELD_NUMBER: _builtins.int
     MASS_CHANGE_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    LAST_INTACT_FIELD_NUMBER: _builtins.int
+    INHERITED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     node: _builtins.str
     files: _builtins.int
@@ -622,6 +624,10 @@ class GroupBackupInfo(_message.Message):
     """Unusually many files were overwritten, renamed or removed since the previous backup."""
     reason: _builtins.str
     """scheduled | requested | undo (taken before a restore)"""
+    last_intact: _builtins.str
+    """With `mass_change`, the ID of the last backup before it. A change can span several."""
+    inherited: _builtins.bool
+    """An earlier group of this name took the backup, such as that of a lost cluster."""
     @_builtins.property
     def time(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -635,10 +641,12 @@ class GroupBackupInfo(_message.Message):
         changed_share: _builtins.float = ...,
         mass_change: _builtins.bool = ...,
         reason: _builtins.str = ...,
+        last_intact: _builtins.str = ...,
+        inherited: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_share", b"changed_share", "files", b"files", "id", b"id", "mass_change", b"mass_change", "node", b"node", "reason", b"reason", "size_bytes", b"size_bytes", "time", b"time"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_share", b"changed_share", "files", b"files", "id", b"id", "inherited", b"inherited", "last_intact", b"last_intact", "mass_change", b"mass_change", "node", b"node", "reason", b"reason", "size_bytes", b"size_bytes", "time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -127,6 +127,7 @@ def snapshot_json(snapshot: Snapshot) -> dict[str, Any]:
         "sizeBytes": snapshot.size_bytes,
         "changedShare": snapshot.changed_share,
         "massChange": bool(snapshot.mass_changes),
+        "lastIntact": snapshot.last_intact if snapshot.mass_changes else None,
     }
 
 

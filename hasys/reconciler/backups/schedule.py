@@ -296,7 +296,8 @@ class GroupSchedule:
         for item in [item for item in snapshots if item.mass_changes][-1:]:
             shown |= {item.id, item.last_intact}
         del self._status.backups[:]
-        self._status.backups.extend(_describe(item) for item in snapshots if item.id in shown)
+        owner = owner_of(self._host.group)
+        self._status.backups.extend(_describe(item, owner) for item in snapshots if item.id in shown)
         self._status.backup_count, self._is_unreported = len(snapshots), True
         self._known_ids = shown
 
@@ -335,7 +336,7 @@ def _as_hasys_error(error: Exception) -> HasysError:
     )
 
 
-def _describe(snapshot: Snapshot) -> pb.GroupBackupInfo:
+def _describe(snapshot: Snapshot, owner: str) -> pb.GroupBackupInfo:
     info = pb.GroupBackupInfo(
         id=snapshot.id,
         node=snapshot.node[:63],
@@ -344,6 +345,8 @@ def _describe(snapshot: Snapshot) -> pb.GroupBackupInfo:
         changed_share=snapshot.changed_share,
         mass_change=bool(snapshot.mass_changes),
         reason=snapshot.reason[:63],
+        last_intact=snapshot.last_intact[:64] if snapshot.mass_changes else "",
+        inherited=snapshot.owner != owner,
     )
     info.time.FromMicroseconds(round(snapshot.time * 1e6))
     return info
