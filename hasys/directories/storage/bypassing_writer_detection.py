@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.directories.paths import METADATA_DIR
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderProcess
 from hasys.model import mount_table as model_mount_table
@@ -115,7 +116,8 @@ class _Location:
         if not other.writable or other.device != self.mount.device or not is_within(other.root, self.root):
             return False
         relative_path = other.root.removeprefix(self.root)
-        if isinstance(directory_exclusion(parse_exclusions(self.exclude), relative_path), Excluded):
+        local = parse_exclusions((METADATA_DIR, *self.exclude))
+        if isinstance(directory_exclusion(local, relative_path), Excluded):
             return False
         # Propagation repeats the worker's mount on the directory itself. It never reaches a mount of a subdirectory,
         # unless that lies below the directory's own path and is covered with it.
@@ -162,7 +164,9 @@ def _is_on_live_writable_mount(pid: int, link: str, local_mounts: dict[int, Moun
     mount = local_mounts.get(target.mount_id) or {m.id: m for m in mount_table(Path(f"/proc/{pid}/mountinfo"))}.get(
         target.mount_id
     )
-    return mount is not None and mount.writable and mount.type != "fuse.hasys"
+    if mount is None or METADATA_DIR in mount.root.split("/"):  # A drill has its clone at the directory's path.
+        return False
+    return mount.writable and mount.type != "fuse.hasys"
 
 
 def _other_pids() -> Iterator[int]:

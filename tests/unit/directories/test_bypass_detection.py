@@ -23,6 +23,7 @@ VIEW_MOUNT = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
         ("8:1 /srv /run/ftp rw shared:1", None),
         ("8:1 /srv/uploads /run/ftp ro shared:1", None),
         ("8:1 /srv/cache/x /run/ftp rw shared:1", None),
+        ("8:1 /srv/.hasys/drill /run/ftp rw", None),
         ("8:1 /srv2 /run/ftp rw", None),
         ("8:2 /srv/uploads /run/ftp rw", None),
     ],
