@@ -97,6 +97,8 @@ class Settings:
     """Whether the group is about to move. The primary then starts a checkpoint, which shortens the final one."""
     expects_primary: bool = False
     """Whether the group is assigned to a node that has not become the primary yet."""
+    has_backups: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether the clone of a backup is kept for the next one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,6 +274,8 @@ class State:
     """Whether programs in another mount namespace can still use a directory that was unmounted and flushed."""
     progress: int = 0
     """Rises while the work that a promotion has to wait for advances: an inspection, or a batch from another site."""
+    records_changes: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether the worker serves clone processes. An older one only understands :class:`Freeze`."""
 
 
 @dataclass(frozen=True, slots=True)

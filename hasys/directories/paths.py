@@ -5,6 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 METADATA_DIR = ".hasys"
+BACKUP_WORKSPACE = f"{METADATA_DIR}/snapshot"
+"""Holds the clone that backups keep, and its index."""
+DRILL_CLONE, DRILL_WORKSPACE = f"{METADATA_DIR}/drill", f"{METADATA_DIR}/drill-index"
 RESTORE_MARKER = "trusted.hasys_restore"
 """The replicated extended attribute that the root of a directory has while a restore replaces its files."""
 
@@ -27,3 +30,8 @@ def handoff_socket_path(run_dir: Path, group: str) -> Path:
 def spare_socket_path(run_dir: Path, group: str) -> Path:
     """Return the path at which the agent listens for a worker that was started with ``--spare``."""
     return run_dir / "directories" / f"{group}.next"
+
+
+def clone_socket_path(run_dir: Path, group: str) -> Path:
+    """Return the path at which a group's worker listens for clone processes."""
+    return run_dir / "directories" / f"{group}.copy"

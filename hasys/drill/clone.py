@@ -4,6 +4,8 @@ The final pass requires the directory to be frozen, and must be short. It can th
 no earlier pass has seen a change. If those are still unchanged after the freeze, they were also unchanged during it.
 Changes are detected by ctime, which no program can set. On file systems with reflinks (XFS, btrfs), files are cloned
 without copying their data.
+
+This serves PostgreSQL replicas and older directory workers. Others use :mod:`hasys.directories.clone`.
 """
 
 from __future__ import annotations
@@ -18,11 +20,11 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from hasys.directories.paths import METADATA_DIR
+from hasys.directories.paths import DRILL_CLONE, DRILL_WORKSPACE, METADATA_DIR
 from hasys.drill.disk_space import check_space_for_copy
 from hasys.model.value_class import value_class
 
-CLONE_SUBDIR = f"{METADATA_DIR}/drill"
+CLONE_SUBDIR = DRILL_CLONE
 """The location of the clone inside the directory itself, where it is hidden and on the same file system."""
 _FICLONE, _GET_FLAGS, _SET_FLAGS, _NO_COW = 0x40049409, 0x80086601, 0x40086602, 0x00800000
 """Constants from linux/fs.h."""
@@ -224,6 +226,7 @@ class DirectoryClone:
 def remove_clone(path: str) -> None:
     """Remove the clone of a directory, if there is one. Raises ``OSError``."""
     _remove(f"{path}/{CLONE_SUBDIR}")
+    _remove(f"{path}/{DRILL_WORKSPACE}")
     with suppress(OSError):  # A replicated directory keeps other files there.
         os.rmdir(f"{path}/{METADATA_DIR}")
 

@@ -24,6 +24,8 @@ _MAX_PENDING_FILES = 1000
 _thread = futures.ThreadPoolExecutor(1, "deletions")
 _closes: deque[futures.Future[None]] = deque(maxlen=_MAX_PENDING_FILES)
 """The most recent closes since the last :func:`reclaim_space`. They finish in this order."""
+last_resorts: list[Callable[[], bool]] = []
+"""Further ways to free space. Each returns whether it may have freed some."""
 
 
 def close(fd: int) -> None:
@@ -49,19 +51,28 @@ def last_pending_close() -> futures.Future[None] | None:
 
 
 def reclaim_space() -> bool:
-    """Wait for the thread, and return whether it has closed a file since the last call."""
+    """Wait for the thread, or else use a last resort, and return whether space was freed since the last call."""
     if not _closes:
-        return False
+        return any(free_space() for free_space in last_resorts)
     futures.wait((_closes[-1],))
     _closes.clear()
     return True
 
 
 def with_reclaimed_space(change: Callable[..., T], *arguments: object) -> T:
-    """Make a change, and repeat it once if it may have lacked the space or the quota of a deleted file."""
+    """Make a change, and repeat it if it may have lacked space or quota that could be reclaimed."""
     try:
         return change(*arguments)
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not reclaim_space():
+            raise
+    return _repeat(change, arguments)
+
+
+def _repeat(change: Callable[..., T], arguments: tuple[object, ...]) -> T:
+    try:
+        return change(*arguments)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not any(free_space() for free_space in last_resorts):
             raise
     return change(*arguments)

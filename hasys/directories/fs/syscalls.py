@@ -239,14 +239,19 @@ TIME_NOW = -(1 << 70)
 """A value for :func:`set_times` that no real file time can have."""
 
 
+def get_flags(fd: int) -> int:
+    """Return the inode flags like ``lsattr``. Raises ``OSError``."""
+    flags = bytearray(8)
+    fcntl.ioctl(fd, _GET_FLAGS, flags)
+    return int.from_bytes(flags, sys.byteorder)
+
+
 def set_flags(fd: int, on: int = 0, off: int = 0) -> bool:
     """Set and clear inode flags like ``chattr``, and return whether anything changed.
 
     Raises ``OSError``. Many file systems do not support these flags.
     """
-    flags = bytearray(8)
-    fcntl.ioctl(fd, _GET_FLAGS, flags)
-    current = int.from_bytes(flags, sys.byteorder)
+    current = get_flags(fd)
     wanted = current & ~off | on
     if wanted != current:
         fcntl.ioctl(fd, _SET_FLAGS, wanted.to_bytes(8, sys.byteorder))

@@ -15,11 +15,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import count
-from typing import Final
+from typing import Final, Protocol
 
 from hasys.directories.fs import deleted_files
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.protocol.changes import ROOT, ObjectId
+from hasys.directories.protocol.changes import ROOT, Change, ObjectId
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.model.directory_exclusions import EXCLUDED, Exclusion, child_exclusion, parse_exclusions
 
@@ -65,6 +65,28 @@ class Node:
         """The number of other references: from the children of the node, and on behalf of other replicas."""
 
 
+class TreeWatcher(Protocol):
+    """Learns of each change to a secondary replica, in the event loop iteration that makes it.
+
+    The native fast path calls the specific methods by name, instead of :meth:`on_change`.
+    """
+
+    def on_change(self, change: Change) -> None:
+        """Record a change of any kind."""
+
+    def record_write(self, id: ObjectId, offset: int, size: int) -> None:
+        """Record a write."""
+
+    def record_object(self, id: ObjectId, tail: int = ...) -> None:
+        """Record a change of attributes, and of all contents from the offset ``tail`` on."""
+
+    def record_name(self, directory: ObjectId, name: bytes) -> None:
+        """Record that a name was added or removed."""
+
+    def record_new_file(self, directory: ObjectId, inode: int) -> None:
+        """Record the contents of a new file that has no node."""
+
+
 class Tree:
     """The nodes of one replicated directory. All calls must come from one thread.
 
@@ -91,6 +113,7 @@ class Tree:
         """Called before a descriptor is closed. It returns True to take over the descriptor."""
         self.on_dropped: Callable[[Node], None] = lambda _node: None
         """Called for each node that is no longer needed."""
+        self.watcher: TreeWatcher | None = None
         self._hard_links: dict[Node, set[tuple[Node, bytes]]] = {}
         """The names seen so far for each object that has several."""
         self._retired: dict[Node, Node] = {}

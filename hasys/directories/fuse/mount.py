@@ -135,7 +135,5 @@ def increase_read_ahead(path: str) -> None:
 
 
 def mount_table() -> tuple[model_mount_table.Mount, ...]:
-    """Return the mounts of this process's mount namespace."""
-    return model_mount_table.parse_mountinfo(
-        Path(model_mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")
-    )
+    """Return the mounts of this thread's mount namespace, which may be a temporary one."""
+    return model_mount_table.parse_mountinfo(Path("/proc/thread-self/mountinfo").read_text("utf-8", "surrogateescape"))

@@ -33,7 +33,7 @@ enum { FILES_IDS, FILES_WRITTEN, FILES_TREE };  /* The items of an entry of Fast
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
     X(record_write) X(seen_since_tick) X(send) X(synced_at) X(unsent_bytes) X(waiting) X(watchers) \
-    X(change_map) X(record_attributes) X(record_name) \
+    X(change_map) X(record_attributes) X(record_name) X(watcher) \
     X(add_early) X(replies_early) X(write_back)
 #define DECLARE(name) extern PyObject *s_##name;
 NAMES(DECLARE)
@@ -124,6 +124,9 @@ int apply_metadata_frame(Pipe *pipe, PyObject *session, int kind, const char *bo
 /* Return a borrowed reference to the node with this ID, and set `files` to the entry of its replicated directory.
    Return NULL without an exception if the ID is unknown. */
 PyObject *find_by_id(Pipe *self, const char *id, PyObject **files);
+/* Call a method of the TreeWatcher of the replicated directory `files`, if it has one. `format` builds a tuple as in
+   Py_BuildValue. Return 1, or -1 with an exception set. */
+int notify_tree_watcher(PyObject *files, const char *method, const char *format, ...);
 /* Return a borrowed reference to the node with this number, or NULL. */
 PyObject *find_by_number(PyObject *nodes, uint64_t number);
 

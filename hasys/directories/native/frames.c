@@ -4,6 +4,7 @@
 #include "fastpath.h"
 
 #include <errno.h>
+#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -60,6 +61,26 @@ PyObject *find_by_id(Pipe *self, const char *id, PyObject **files)
     return node;
 }
 
+int notify_tree_watcher(PyObject *files, const char *method, const char *format, ...)
+{
+    PyObject *watcher = PyObject_GetAttr(PyTuple_GetItem(files, FILES_TREE), s_watcher);
+    int result = watcher == NULL ? -1 : 1;
+    if (watcher != NULL && watcher != Py_None) {
+        va_list values;
+        va_start(values, format);
+        PyObject *arguments = Py_VaBuildValue(format, values);
+        va_end(values);
+        PyObject *function = arguments == NULL ? NULL : PyObject_GetAttrString(watcher, method);
+        PyObject *done = function == NULL ? NULL : PyObject_CallObject(function, arguments);
+        result = done == NULL ? -1 : 1;
+        Py_XDECREF(arguments);
+        Py_XDECREF(function);
+        Py_XDECREF(done);
+    }
+    Py_XDECREF(watcher);
+    return result;
+}
+
 /* Like find_by_id(), but return a new reference, and set `written` to the written files of the node's directory. */
 static PyObject *find_node(Pipe *self, const char *id, PyObject **written)
 {
@@ -85,7 +106,7 @@ static int can_write_without_reading(int fd, uint64_t offset, uint64_t size)
 /* Apply a write like DiskStore.apply. Return 0 in an uncommon case; the call then had no effect that matters. */
 static int apply_write(Pipe *self, PyObject *session, const char *body, size_t size, uint64_t number)
 {
-    PyObject *written, *node = find_node(self, body, &written);
+    PyObject *files, *node = Py_XNewRef(find_by_id(self, body, &files));
     if (node == NULL)
         return PyErr_Occurred() ? -1 : 0;
     long long kind = get_int_attr(node, s_kind), fd = get_int_attr(node, s_file);
@@ -96,7 +117,9 @@ static int apply_write(Pipe *self, PyObject *session, const char *body, size_t s
         && can_write_without_reading((int)fd, offset, size)
         && pwrite_all((int)fd, body + WRITE_HEADER, size, (off_t)offset) == size) {
         PyObject *mtime = PyLong_FromLongLong((long long)get_be(body + 24, 8));
-        result = mtime == NULL || PyDict_SetItem(written, node, mtime) < 0 ? -1 : 1;
+        result = mtime == NULL || PyDict_SetItem(PyTuple_GetItem(files, FILES_WRITTEN), node, mtime) < 0 ? -1
+               : notify_tree_watcher(files, "record_write", "(y#Ln)", body, (Py_ssize_t)16, (long long)offset,
+                                     (Py_ssize_t)size);
         if (result > 0 && set_int_attr(session, s_done, number) < 0)
             result = -1;
         Py_XDECREF(mtime);

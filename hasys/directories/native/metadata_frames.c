@@ -107,6 +107,8 @@ static int apply_attributes(Pipe *pipe, Reader *reader)
     if (!is_complete(reader) || size.present || mode.value & ~07777LL || !is_owner_id(uid.value)
         || !is_owner_id(gid.value) || !find_open_node(node, &object))
         return 0;
+    if (notify_tree_watcher(files, "record_object", "(O)", object.id) < 0)
+        return -1;
     int applied;
     Py_BEGIN_ALLOW_THREADS
     applied = set_attributes(object.fd, mode, uid, gid, atime, mtime, &info);
@@ -136,6 +138,8 @@ static int apply_creation(Pipe *pipe, PyObject *session, Reader *reader)
         || (mode >> 12 != REGULAR_FILE && mode >> 12 != DIRECTORY)
         || !is_owner_id(uid.value) || !is_owner_id(gid.value) || !open_by_id(pipe, parent_id, &files, &parent))
         return 0;
+    if (notify_tree_watcher(files, "record_name", "(Oy)", parent.id, name) < 0)
+        return -1;
     int fd, applied;
     Py_BEGIN_ALLOW_THREADS
     fd = create_object(parent.fd, name, (mode_t)mode);
@@ -152,6 +156,8 @@ static int apply_creation(Pipe *pipe, PyObject *session, Reader *reader)
     int result = node == NULL ? 0
                : located != NULL && set_int_attr(node, s_refs, 1) == 0
                  && succeeded(PyObject_CallMethodObjArgs(located, s_add_created, id_object, NULL)) ? 1 : -1;
+    if (result > 0)
+        result = notify_tree_watcher(files, "record_object", "(Oi)", id_object, 0);
     Py_DECREF(id_object);
     return result;
 }
@@ -169,6 +175,8 @@ static int apply_removal(Pipe *pipe, Reader *reader)
     PyObject *tree = PyTuple_GetItem(files, FILES_TREE);
     if (!open_entry(tree, &parent, name, &entry) || memcmp(PyBytes_AsString(entry.id), id, ID_BYTES) != 0)
         return 0;
+    if (notify_tree_watcher(files, "record_name", "(Oy)", parent.id, name) < 0)
+        return -1;
     return remove_entry(tree, &parent, name, &entry);
 }
 

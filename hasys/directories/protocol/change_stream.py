@@ -45,6 +45,9 @@ class ChangeStream:
         if watcher not in self.watchers:
             self.watchers += (watcher,)
 
+    def remove_watcher(self, watcher: ChangeWatcher) -> None:
+        self.watchers = tuple(other for other in self.watchers if other is not watcher)
+
     def send(self, message: ToReceiver) -> None:
         """Send a message that has no sequence number of its own to all receivers."""
         if self.receivers:

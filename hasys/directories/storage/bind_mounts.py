@@ -20,7 +20,7 @@ from hasys.linux.procfs import mount_id_at
 from hasys.linux.syscalls import call_libc
 
 T = TypeVar("T")
-_READONLY, _REMOUNT, _BIND, _PRIVATE = 1, 32, 4096, 1 << 18
+_READONLY, _REMOUNT, _BIND, _RECURSIVE, _PRIVATE = 1, 32, 4096, 1 << 14, 1 << 18
 _INHERITED_FLAGS = {os.ST_NOSUID: 2, os.ST_NODEV: 4, os.ST_NOEXEC: 8, 0x2000: 256}
 """The mount(2) flags by statvfs(3) flag that a remount would clear: nosuid, nodev, noexec and nosymfollow."""
 _DETACH, _NOFOLLOW = 2, 8
@@ -70,6 +70,17 @@ def remount(path: str, *, readonly: bool) -> None:
     current = os.statvfs(path).f_flag
     inherited = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if current & statvfs_flag)
     _mount("", path, _BIND | _REMOUNT | inherited | (_READONLY if readonly else 0))
+
+
+def stop_propagation() -> None:
+    """Make all mounts private. Call this only in a new mount namespace. Raises ``OSError``."""
+    _mount("", "/", _RECURSIVE | _PRIVATE)
+
+
+def bind_read_only(source: str, target: str) -> None:
+    """Mount a directory read-only, in a namespace that no other process uses yet. Raises ``OSError``."""
+    _mount(source, target, _BIND)
+    remount(target, readonly=True)
 
 
 def has_mount_setattr() -> bool:

@@ -268,6 +268,14 @@ class DiskStore:
     # ---- changes
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
+        if (watcher := self.tree.watcher) is not None:
+            watcher.record_name(parent, name)
+        is_created = self._create_file(parent, name, state, data)
+        if is_created and watcher is not None:
+            watcher.record_new_file(parent, self.inode_number(parent, name))
+        return is_created
+
+    def _create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
         directory = self._require_node(parent)
         self._writeback.require_full_sync()  # The file is closed at once.
         with self._translating_errors():
@@ -280,6 +288,8 @@ class DiskStore:
 
     def apply(self, change: Change) -> None:
         """Apply a change. If an immutable or append-only flag prevents it, clear the flag and retry."""
+        if self.tree.watcher is not None:  # This comes first, because a change may fail partway.
+            self.tree.watcher.on_change(change)
         with self._translating_errors():
             try:
                 with_reclaimed_space(self._appliers[type(change)], change)
@@ -327,6 +337,8 @@ class DiskStore:
         node.refs += 1
         node.id = change.id
         self.tree.ids[change.id] = node
+        if self.tree.watcher is not None:
+            self.tree.watcher.record_object(change.id, 0)
 
     def _link(self, change: Linked) -> None:
         node, parent, name = (

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.directories.clone import location as clones
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage.local_replica import marker_file
 from hasys.directories.storage.resync_backups import remove_tree
@@ -35,6 +36,7 @@ def remove_metadata(
     """
     if path := next(filter(is_write_protected, paths), ""):
         raise not_released_error(path, node)
+    clones.remove_clones(paths)  # This waits for a backup that still reads them.
     quarantine = Quarantine(data_dir / "quarantine")
     directories = [Path(path, METADATA_DIR) for path in paths]
     directories = [directory for directory in directories if directory.is_dir() and not directory.is_symlink()]

@@ -20,8 +20,8 @@ from hasys.util.files import sync_directory
 from hasys.util.quarantine import Origin, Quarantine
 
 _REASON = msg("replica_rebuild.metadata_reason", "a rebuild replaced the unusable metadata of the replica")
-_REUSABLE_PREFIXES = ("kept-", "gone-", "aside", "spare")
-"""The entries of the metadata directory that hold files, which the next resync handles as usual."""
+_REUSABLE_PREFIXES = ("kept-", "gone-", "aside", "spare", "snapshot", "drill")
+"""The entries of the metadata directory that hold files, which the next resync handles as usual, or clones."""
 
 
 def reset_replica(settings: Settings, run_dir: Path) -> None:

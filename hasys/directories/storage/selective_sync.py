@@ -24,7 +24,7 @@ _MAX_THREADS = 16
 """The number of concurrent fsyncs. They share journal commits and flushes of the disk's cache."""
 _FSYNC_COST_BYTES = 64 << 10
 """The amount of data that a disk writes in about the time that one more fsync takes."""
-_WAIT_BEFORE, _WRITE = 1, 2
+_WAIT_BEFORE, _WRITE, _WAIT_AFTER = 1, 2, 4
 """Flags of sync_file_range(2)."""
 _BEYOND_ANY_DATA = 1 << 62
 
@@ -80,6 +80,12 @@ def take_writeback_error(files: Sequence[int]) -> str:
         if _sync_file_range(fd, _BEYOND_ANY_DATA, 1, _WAIT_BEFORE) < 0:
             return os.strerror(ctypes.get_errno())
     return ""
+
+
+def write_back(fd: int, offset: int = 0, length: int = 0) -> None:
+    """Write the dirty pages of a range, or of the whole file, and wait. This commits nothing. Raises ``OSError``."""
+    if _sync_file_range(fd, offset, length, _WAIT_BEFORE | _WRITE | _WAIT_AFTER) < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 def close_all(files: Sequence[int]) -> None:

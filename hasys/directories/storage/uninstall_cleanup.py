@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.directories.clone import location as clones
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.scratch_layers import ScratchLayers
 from hasys.util import dataclass_json
@@ -42,3 +43,4 @@ def unmount_all(run_dir: Path) -> None:
         for path in paths:
             with suppress(OSError):
                 standby_read_only_mount.unmount(path)
+        clones.remove_clones(paths, force=False)

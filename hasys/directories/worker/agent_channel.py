@@ -74,9 +74,13 @@ class AgentChannel:
         The event loop does not run in the meantime. Returns False at once if no agent is connected.
         """
         poll = select.poll()
+        self.register_with(poll)
+        return self._socket is not None and not poll.poll(seconds * 1000)
+
+    def register_with(self, poll: select.poll) -> None:
+        """Make a poll return when the agent sends something."""
         if self._socket is not None:
             poll.register(self._socket, select.POLLIN)
-        return self._socket is not None and not poll.poll(seconds * 1000)
 
     def resend_requests(self) -> None:
         """Resend the outstanding requests, because an earlier agent may never have passed them to the store."""

@@ -90,6 +90,7 @@ class PrimaryRole:
             limits,
             time.time_ns,
         )
+        self.stream = self._primary.stream
         self._primary.set_step_scheduler(partial(loop.call_soon, self._run_background_step))
         self._disks = DiskProgress(directory.path for directory in opened.settings.directories)
         self._spools: dict[str, SpoolFile] = {}

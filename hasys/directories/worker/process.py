@@ -18,8 +18,9 @@ from typing import TypeVar
 
 from hasys.directories import control_protocol, native
 from hasys.directories.control_protocol import Role, Settings, State, ToWorker
+from hasys.directories.fs import deleted_files
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.directories.paths import control_socket_path, handoff_socket_path
+from hasys.directories.paths import clone_socket_path, control_socket_path, handoff_socket_path
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.protocol.wire import Malformed
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
@@ -33,6 +34,7 @@ from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLa
 from hasys.directories.storage.sole_writer_tracking import InspectionResult
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
+from hasys.directories.worker.clone_server import CloneServer
 from hasys.directories.worker.exclusion_overrides import (
     ExclusionsByDirectory,
     exclusions_of,
@@ -80,6 +82,7 @@ class Worker:
         self._opened: OpenReplica | None = None
         self._receiver: Receiver | None = None
         self._background: ReceiverBackground | None = None
+        self._clones: CloneServer | None = None
         self._is_batch_step_scheduled = False
         self._primary: PrimaryRole | None = None
         self._queue_limiter: DiskQueueLimiter | None = None
@@ -172,6 +175,25 @@ class Worker:
         else:
             self._frozen = True
 
+    def _find_clone_obstacle(self) -> str:
+        """Return why the files are not in a state that a power loss on the primary could have left, or ""."""
+        receiver, background = self._receiver, self._background
+        assert receiver is not None
+        assert background is not None
+        if self._primary is not None:
+            return ""
+        if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
+            return msg("directory_freeze.applying_batch", "the replica is applying a batch")
+        metadata = receiver.replica.metadata_store.metadata
+        if receiver.stop_reason or metadata.joining or metadata.modified:
+            return msg("directory_freeze.not_secondary", "the replica is not following a primary")
+        return msg("directory_freeze.truncating", "a large file is being truncated") if background.is_truncating else ""
+
+    def _check_clones(self) -> None:
+        if self._clones is not None and self._settings is not None and self._last_state is not None:
+            has_standby = any(peer.in_step for peer in self._last_state.nodes.values())
+            self._clones.keeper.tick(has_backups=self._settings.has_backups, is_spare=has_standby)
+
     def _tick(self) -> None:
         if self._receiver is not None and self._receiver.async_receiver is not None:
             self._receiver.async_receiver.retry_failed_batch()
@@ -179,6 +201,7 @@ class Worker:
             self._record_lag(in_background=True)
         self._sample_progress()
         self._report_state()
+        self._check_clones()
         self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
 
     def _sample_progress(self) -> None:
@@ -214,7 +237,7 @@ class Worker:
         """Send the status to the agent if it has changed since the last report."""
         if self._opened is not None:
             self._opened.write_replica_exists_marker()
-        state = self._build_state()
+        state = replace(self._build_state(), records_changes=self._clones is not None)
         if state != self._last_state:
             self._last_state = state
             self._agent.send(state)
@@ -448,6 +471,9 @@ class Worker:
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
         for name, disk in opened.disks.items():
             disk.excluded_file_backup.on_created = partial(self._on_excluded_files_backed_up, name)
+        path = clone_socket_path(self._run_dir, opened.settings.group)
+        self._clones = CloneServer(self._loop, path, opened, self._agent, self._find_clone_obstacle)
+        deleted_files.last_resorts.append(self._clones.keeper.reclaim_space)
         self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
         self._record_lag()
         self._index_quarantined_backups()
@@ -596,9 +622,13 @@ class Worker:
         self._primary = PrimaryRole(
             self._settings, opened, self._loop, self._agent, self._exit, self._report_state, self._replicated_id_file
         )
+        if self._clones is not None:
+            self._clones.on_promoted(self._primary.stream)
         self._primary.begin(request)
 
     def _shut_down(self, handover_node: str = "") -> None:
+        if self._clones is not None:
+            self._clones.disconnect_all()
         if self._primary is not None:
             self._primary.shut_down(handover_node)
         else:

@@ -87,6 +87,11 @@ class ReceiverBackground:
                 return self.wait_for_truncation
         return None
 
+    @property
+    def is_truncating(self) -> bool:
+        """Whether a thread has begun a change that the event loop has not completed yet."""
+        return self._truncation is not None
+
     def wait_for_truncation(self) -> None:
         """Block until no thread changes the replica."""
         truncation, self._truncation = self._truncation, None

@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from hasys.directories.clone import location as clones
 from hasys.directories.fuse import mount
 from hasys.directories.storage import bypassing_writer_detection, standby_read_only_mount
 from hasys.linux.disks import process_holders
@@ -67,6 +68,7 @@ def revert_to_plain_directories(paths: Collection[str]) -> None:
     for path in paths:
         with suppress(OSError):
             standby_read_only_mount.unmount(path)
+    clones.start_removing_clones(paths)
 
 
 def has_files(paths: Mapping[str, Collection[str]]) -> bool:

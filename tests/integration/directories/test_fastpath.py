@@ -157,7 +157,7 @@ def test_receiver_writes_open_files_natively_and_passes_the_rest_to_python(seed:
         node.file = file.fileno()
         written: dict[Node, int] = {}
         decoded, native_error, reply = decode_in_native(
-            data, rng, (({FILE_ID: node}, written, None),), lambda _: session, None, None, None
+            data, rng, (({FILE_ID: node}, written, SimpleNamespace(watcher=None)),), lambda _: session, None, None, None
         )
         if error:
             assert native_error == error
@@ -196,7 +196,7 @@ def test_encryption_failure_breaks_the_link(tmp_path: Path) -> None:
         node: Any = Node(5, 8, None, b"file", None)
         node.file = file.fileno()
         pipe_args: Any = (
-            (({FILE_ID: node}, {}, None),),
+            (({FILE_ID: node}, {}, SimpleNamespace(watcher=None)),),
             lambda _: SimpleNamespace(done=0, confirmed=0),
             None,
             None,

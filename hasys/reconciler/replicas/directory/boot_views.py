@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.directories.clone import location as clones
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount, uninstall_cleanup
 from hasys.directories.storage.local_replica import is_replica_managed
@@ -88,6 +89,7 @@ def release(run_dir: Path, paths: Collection[str]) -> None:
             ScratchLayers(run_dir).withdraw(group)
         for path in paths:
             standby_read_only_mount.unmount(path)
+        clones.start_removing_clones(paths)
         _record_file(run_dir).unlink(missing_ok=True)
     except OSError as error:
         log.warning("cannot make %s writable again: %s", ", ".join(paths), error)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 
 import anyio
@@ -17,7 +17,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.replica_rebuild import no_other_primary_message
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.replicas.directory import boot_views, message_conversion
+from hasys.reconciler.replicas.directory import boot_views, clones, message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor, worker_cgroup
 from hasys.reconciler.replicas.interfaces import ReplicaManager
@@ -172,6 +172,18 @@ class DirectoryReplicaManager(ReplicaManager):
 
     def freeze_replica(self, group: str) -> AbstractAsyncContextManager[float]:
         """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze_replica`."""
+        return self._require_worker(group).freeze_replica()
+
+    def clone_for_backup(self, group: str) -> AbstractAsyncContextManager[clones.BackupClone]:
+        """Return a context with a consistent clone of a group. See :func:`clones.clone_for_backup`."""
+        return clones.clone_for_backup(self._context, self._require_worker(group))
+
+    async def clone_for_drill(self, directories: Mapping[str, str]) -> float | None:
+        """See :func:`clones.clone_for_drill`."""
+        workers = [self._require_worker(group) for group in sorted(set(directories.values()))]
+        return await clones.clone_for_drill(self._context, workers, directories)
+
+    def _require_worker(self, group: str) -> WorkerSupervisor:
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(
@@ -182,7 +194,7 @@ class DirectoryReplicaManager(ReplicaManager):
                     group=group,
                 )
             )
-        return worker.freeze_replica()
+        return worker
 
     async def suspend(self, group: str) -> None:
         """Stop supervising the group's worker, so that it is not restarted while the group is killed here."""

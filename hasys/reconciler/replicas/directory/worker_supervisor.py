@@ -468,11 +468,16 @@ class WorkerSupervisor:
                 raise Refused(msg("agent_directory.group_moved", "the group moved during the comparison"))
         return verification.result()
 
+    @property
+    def is_member(self) -> bool:
+        """Whether the store lists this node in the in-sync set."""
+        group = self._context.cache.groups.get(self.group)
+        return group is not None and self._context.local.node in group.status.directories.members
+
     def _is_state_outdated(self) -> bool:
         """Return whether the store has the end of a sync, which the worker mentions only in its next report."""
-        group, notes = self._context.cache.groups.get(self.group), self.state.notes if self.state else None
-        is_in_sync = group is not None and self._context.local.node in group.status.directories.members
-        return is_in_sync and (notes is None or bool(notes.joining))
+        notes = self.state.notes if self.state else None
+        return self.is_member and (notes is None or bool(notes.joining))
 
     @asynccontextmanager
     async def freeze_replica(self) -> AsyncIterator[float]:
@@ -480,11 +485,19 @@ class WorkerSupervisor:
 
         Raises ``Refused`` unless the replica is a consistent secondary.
         """
+        notes = (await self.require_consistent_secondary()).notes
+        assert notes is not None
+        assert self._connection is not None
+        age = 0.0 if self.is_member else max(0.0, time.time() - notes.until / 1e9)
+        async with self._freezer.freeze(self._connection, age) as frozen_age:
+            yield frozen_age
+
+    async def require_consistent_secondary(self) -> State:
+        """Return the worker's state. Raises ``Refused`` unless the replica is a consistent secondary."""
         with anyio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
             while self._is_state_outdated():
                 await self._change_event.wait()
         state, connection, node = self.state, self._connection, self._context.local.node
-        group = self._context.cache.groups.get(self.group)
         if connection is None or state is None or state.notes is None or state.role != Role.RECEIVING:
             raise Refused(
                 msg(
@@ -494,8 +507,7 @@ class WorkerSupervisor:
                     group=self.group,
                 )
             )
-        is_in_sync = group is not None and node in group.status.directories.members
-        if state.notes.joining or not (is_in_sync or state.notes.until):
+        if state.notes.joining or not (self.is_member or state.notes.until):
             raise Refused(
                 msg(
                     "agent_directory.replica_incomplete",
@@ -503,9 +515,7 @@ class WorkerSupervisor:
                     node=node,
                 )
             )
-        age = 0.0 if is_in_sync else max(0.0, time.time() - state.notes.until / 1e9)
-        async with self._freezer.freeze(connection, age) as frozen_age:
-            yield frozen_age
+        return state
 
     @staticmethod
     def is_serving(path: str) -> bool:
@@ -764,7 +774,8 @@ class WorkerSupervisor:
         settings = message_conversion.build_worker_settings(
             self._context.local, self._context.cache, self.group, self.directories()
         )
-        status = self._context.cache.groups.get(self.group, pb.Group()).status
+        group = self._context.cache.groups.get(self.group, pb.Group())
+        settings, status = replace(settings, has_backups=bool(group.spec.backup.repository)), group.status
         expects_primary = bool(status.assignment.node) and status.directories.epoch < status.assignment.epoch
         return replace(settings, prepares_handover=self._prepares_handover, expects_primary=expects_primary)
 

@@ -1,0 +1,154 @@
+"""Make the data and the attributes of a copy equal to those of its original, without delaying writes to the original.
+
+Whatever is already equal is left alone if possible, because restic reads every file whose ctime has changed.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import stat as modes
+from collections.abc import Callable
+from contextlib import suppress
+from struct import Struct
+
+from hasys.directories.clone.change_set import NO_TAIL, ObjectChanges
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.protocol.sparse import PUNCH_HOLE, nonzero_page_runs
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, RESYNC_PAGE_BYTES
+from hasys.directories.storage.selective_sync import write_back
+from hasys.linux import selinux
+
+REFLINK_BYTES = 4 << 20
+"""A reflink locks the original while it handles each extent, so a large file is shared in ranges."""
+FILE_BACKLOG_BYTES, TOTAL_BACKLOG_BYTES = 8 << 20, 32 << 20
+"""The unwritten data of one copy and of all copies. An fsync of the application may have to wait for it."""
+_MIN_PUNCH_BYTES = 64 << 10
+"""Fewer zeros are written instead, because punching a hole may wait for the disk."""
+_FICLONERANGE, _CLONE_RANGE = 0x4020940D, Struct("=qQQQ")
+_PRIVATE_XATTR_PREFIX = "trusted.hasys."
+
+
+def supports_reflinks(empty_file: int) -> bool:
+    try:
+        fcntl.ioctl(empty_file, _FICLONERANGE, _CLONE_RANGE.pack(empty_file, 0, 0, 0))
+    except OSError:
+        return False
+    return True
+
+
+class FileCopier:
+    """Copies file data within one file system. All methods raise ``OSError``."""
+
+    def __init__(self, directory: int, has_reflinks: bool, before_step: Callable[[], None]) -> None:
+        """``before_step`` may interrupt a copy with an exception. ``directory`` is any on the file system."""
+        self._directory, self._has_reflinks, self._before_step = directory, has_reflinks, before_step
+        self.copied_bytes = 0
+        self._is_urgent = False
+        self._file_backlog = self._total_backlog = 0
+
+    def start_pass(self, *, is_urgent: bool) -> None:
+        """An urgent pass avoids whatever waits for the disk."""
+        self._is_urgent, self._total_backlog, self.copied_bytes = is_urgent, 0, 0
+
+    def copy(self, source: int, target: int, size: int, changes: ObjectChanges) -> None:
+        """Copy the changed data, and remove each part from ``changes`` when it is done."""
+        self._file_backlog, old_size = 0, os.fstat(target).st_size
+        if self._has_reflinks and not old_size:
+            with suppress(OSError):  # Btrfs shares data only between files that agree on this flag.
+                if fs_syscalls.get_flags(source) & fs_syscalls.NO_COW:
+                    fs_syscalls.set_flags(target, on=fs_syscalls.NO_COW)
+        if old_size != size:
+            os.ftruncate(target, size)
+        for extent in sorted(changes.pages):
+            self._before_step()
+            for start, end in changes.ranges_in(extent):
+                if start < min(size, changes.tail):
+                    self._write(target, os.pread(source, min(end, size) - start, start), start, is_hole=False)
+            del changes.pages[extent]
+        while changes.tail < size:
+            self._before_step()
+            changes.tail = self._copy_block(source, target, changes.tail, size, old_size)
+        changes.tail = NO_TAIL
+        self._total_backlog += self._file_backlog + RESYNC_PAGE_BYTES
+        if self._total_backlog >= TOTAL_BACKLOG_BYTES and not self._is_urgent:
+            self._total_backlog = 0
+            fs_syscalls.sync_file_system(self._directory)
+
+    def _copy_block(self, source: int, target: int, offset: int, size: int, old_size: int) -> int:
+        """Make the next hole or block equal, and return its end."""
+        offset -= offset % RESYNC_PAGE_BYTES
+        # SEEK_HOLE is not used, because it locks the original while it reads all extents up to the next hole.
+        hole_end = min(fs_syscalls.seek_data(source, offset), size)
+        if hole_end - offset >= RESYNC_PAGE_BYTES:
+            if fs_syscalls.seek_data(target, offset) < hole_end:
+                fs_syscalls.allocate(target, PUNCH_HOLE, offset, hole_end - offset)
+            return hole_end
+        length = min(REFLINK_BYTES, size - offset)
+        if self._has_reflinks and not self._is_urgent and _share(source, target, offset, length):
+            return offset + length
+        length = min(BLOCK_BYTES, length)
+        data = os.pread(source, length, offset)
+        if offset >= old_size or data != os.pread(target, length, offset):
+            self._write(target, data, offset, is_hole=offset >= old_size)
+        return offset + length
+
+    def _write(self, target: int, data: bytes, offset: int, *, is_hole: bool) -> None:
+        """Write data without allocating its zeros. ``is_hole`` says that the copy has nothing in this range."""
+        runs = list(nonzero_page_runs(data))
+        if not is_hole:
+            if len(data) - sum(len(run) for _, run in runs) < _MIN_PUNCH_BYTES:
+                runs = [(0, data)]
+            else:
+                fs_syscalls.allocate(target, PUNCH_HOLE, offset, len(data))
+        for start, run in runs:
+            fs_syscalls.write_all(target, run, offset + start)
+            self._file_backlog += len(run)
+        self.copied_bytes += len(data)
+        if self._file_backlog >= FILE_BACKLOG_BYTES and not self._is_urgent:
+            self._file_backlog = 0
+            write_back(target)
+            os.posix_fadvise(target, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def _share(source: int, target: int, offset: int, length: int) -> bool:
+    write_back(source, offset, length)  # The reflink would do this while it holds the lock.
+    try:
+        fcntl.ioctl(target, _FICLONERANGE, _CLONE_RANGE.pack(source, offset, length, offset))
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP, errno.EXDEV):  # EINVAL: the size has changed.
+            raise
+        return False
+    return True
+
+
+def copy_attributes(source: int | bytes, target: int | bytes) -> None:
+    """Copy the owner, extended attributes, ACLs, mode and times. A path must be that of a descriptor in /proc."""
+    wanted, found = os.stat(source), os.stat(target)
+    is_changed = (wanted.st_uid, wanted.st_gid) != (found.st_uid, found.st_gid)
+    if is_changed:  # This comes first, because it removes capabilities and the setuid bit.
+        os.chown(target, wanted.st_uid, wanted.st_gid)
+    wanted_xattrs, found_xattrs = _read_xattrs(source), _read_xattrs(target)
+    for name in found_xattrs.keys() - wanted_xattrs.keys() - {selinux.XATTR}:
+        os.removexattr(target, name)
+    for name, value in wanted_xattrs.items() - found_xattrs.items():
+        os.setxattr(target, name, value)
+        is_changed = True
+    if (is_changed or wanted.st_mode != found.st_mode) and not modes.S_ISLNK(wanted.st_mode):
+        os.chmod(target, modes.S_IMODE(wanted.st_mode))
+    if wanted.st_mtime_ns != found.st_mtime_ns:
+        os.utime(target, ns=(wanted.st_atime_ns, wanted.st_mtime_ns))
+
+
+def _read_xattrs(target: int | bytes) -> dict[str, bytes]:
+    values = {}
+    for name in os.listxattr(target):
+        # XFS shows each ACL a second time, under a name of its own.
+        if not name.startswith((_PRIVATE_XATTR_PREFIX, "trusted.SGI_ACL_")):
+            try:
+                values[name] = os.getxattr(target, name)
+            except OSError as error:
+                if error.errno != errno.ENODATA:
+                    raise
+    return values

@@ -1,0 +1,84 @@
+"""A clone process's connection to the worker of one group."""
+
+from __future__ import annotations
+
+import json
+import socket
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Protocol
+
+from hasys.directories.clone import messages
+from hasys.directories.clone.change_set import ChangeSet
+from hasys.directories.clone.messages import WorkerReply
+from hasys.directories.paths import clone_socket_path
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.util import dataclass_json
+
+REPLY_TIMEOUT_SECONDS = 120.0
+"""The worker may be waiting for a busy disk."""
+
+
+class WorkerLink(Protocol):
+    def request(self, request: bytes, changes: Mapping[str, ChangeSet]) -> WorkerReply:
+        """Send a request, and add the reported changes to the sets of their paths. Raises ``Refused``."""
+
+    def close(self) -> None:
+        """Let the worker stop recording."""
+
+
+class DirectLink:
+    """The connection to a worker that records changes."""
+
+    def __init__(self, run_dir: Path, group: str) -> None:
+        self._group = group
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._socket.settimeout(REPLY_TIMEOUT_SECONDS)
+        self._socket.connect_ex(str(clone_socket_path(run_dir, group)))  # The first request reports a failure.
+
+    def request(self, request: bytes, changes: Mapping[str, ChangeSet]) -> WorkerReply:
+        try:
+            self._socket.send(request)
+            descriptors = socket.recv_fds(self._socket, 1, 1)[1]
+        except TimeoutError:
+            raise Refused(msg("agent_directory.worker_unresponsive", "the directory worker does not respond")) from None
+        except OSError:
+            descriptors = []
+        if not descriptors:
+            raise Refused(
+                msg(
+                    "directory_clone.worker_gone",
+                    "the replica of {group} stopped or changed its role while it was being cloned",
+                    group=self._group,
+                )
+            )
+        with open(descriptors[0], "rb") as file:
+            reply: WorkerReply = dataclass_json.decode(WorkerReply, file.readline())
+            for path, value in json.load(file).items():
+                if path in changes:
+                    changes[path].merge_json(value)
+        return reply
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+class AgentLink:
+    """Stands in for an older worker, which the agent freezes. Every pass has to walk the whole tree."""
+
+    def __init__(self, description: WorkerReply) -> None:
+        self._description = description
+
+    def request(self, request: bytes, changes: Mapping[str, ChangeSet]) -> WorkerReply:
+        for item in changes.values():
+            item.is_complete = False
+        if request == messages.TAKE:
+            return self._description
+        messages.send_to_agent(messages.FreezeStep())
+        reply: WorkerReply = dataclass_json.decode(WorkerReply, sys.stdin.buffer.readline())
+        return reply
+
+    def close(self) -> None:
+        """Do nothing, because the worker records nothing."""

@@ -1,0 +1,74 @@
+"""The directory that holds the index and the markers of one clone, from locking it to making the clone durable."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.directories.clone import location
+from hasys.directories.clone.file_copy import supports_reflinks
+from hasys.directories.clone.index import CloneIndex
+from hasys.directories.clone.location import COMPLETE, DIRECTORY_FLAGS, WANTED, run_uncovered
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE, DRILL_WORKSPACE
+from hasys.directories.storage.incarnation import birth_time
+from hasys.directories.storage.resync_backups import remove_tree
+
+FORMAT = 1
+"""A clone with another format is rebuilt."""
+
+
+class Workspace:
+    """A clone that this process has locked until it exits. The descriptors keep no mount of hasys busy."""
+
+    def __init__(self, path: str, exclude: Sequence[str], *, is_backup: bool) -> None:
+        """Open the clone of a replicated directory, and empty it unless it can be trusted. Raises ``OSError``."""
+        self.path, self.exclude, self._is_backup = path, exclude, is_backup
+        name, files = (BACKUP_WORKSPACE, location.BACKUP_SUBDIR) if is_backup else (DRILL_WORKSPACE, DRILL_CLONE)
+        self.source = run_uncovered(path, lambda: os.open(path, DIRECTORY_FLAGS))
+        self._fd = self._lock(name)
+        self._wanted = os.open(WANTED, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600, dir_fd=self._fd)
+        self.has_reflinks = supports_reflinks(self._wanted)
+        self._marker = Path(f"/proc/self/fd/{self._fd}", COMPLETE)
+        # The inode numbers in the index mean nothing in a copy of the disk's files.
+        self._signature = ascii((FORMAT, os.fstat(self._fd).st_ino, birth_time(self._fd, ""), sorted(exclude))).encode()
+        index = self._marker.with_name("index")
+        is_intact = index.exists() and os.access(files, os.F_OK, dir_fd=self.source)
+        self.is_new = not (is_intact and self._marker.exists() and self._marker.read_bytes() == self._signature)
+        location.invalidate(self._fd)
+        if self.is_new:
+            index.unlink(missing_ok=True)
+            for tree in (files, f"{name}/aside"):
+                with suppress(FileNotFoundError):
+                    remove_tree(f"/proc/self/fd/{self.source}/{tree}")
+        self.files, self.aside = self._open_directory(files), self._open_directory(f"{name}/aside")
+        with suppress(OSError):  # On Btrfs, new files would inherit this flag from the metadata directory.
+            fs_syscalls.set_flags(self.files, off=fs_syscalls.NO_COW)
+        self.index = run_uncovered(path, lambda: CloneIndex(f"{path}/{name}/index"))  # SQLite needs a real path.
+
+    def _open_directory(self, name: str) -> int:
+        with suppress(FileExistsError):
+            os.mkdir(name, 0o700, dir_fd=self.source)
+        return fs_syscalls.open_beneath(self.source, name.encode(), DIRECTORY_FLAGS)
+
+    def _lock(self, name: str) -> int:
+        fd = self._open_directory(name)
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        if os.fstat(fd).st_nlink:
+            return fd
+        os.close(fd)  # The previous holder has removed it.
+        return self._lock(name)
+
+    def is_wanted(self) -> bool:
+        """Return False if another process is waiting to remove the clone."""
+        return os.fstat(self._wanted).st_nlink > 0
+
+    def save(self) -> None:
+        """Let the next backup continue from this clone, even after a power loss. Raises ``OSError``."""
+        self.index.close()
+        if self._is_backup:
+            fs_syscalls.sync_file_system(self.files)
+            self._marker.write_bytes(self._signature)
