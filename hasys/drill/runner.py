@@ -13,7 +13,7 @@ from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource, kind_name
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
-from hasys.drill.agent_messages import Outcome, Step, send
+from hasys.drill.agent_messages import Finished, Outcome, Step, send
 from hasys.drill.systemd import SandboxSystemctl
 from hasys.linux import netlink
 from hasys.model.coded_messages import concat
@@ -127,8 +127,10 @@ class _ChangeSignal:
         self._event = anyio.Event()
 
 
-async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Object], has_systemd: bool) -> float:
-    """Run the drill and return its duration in seconds, excluding the final wait.
+async def run_drill(
+    node: str, groups: Sequence[str], objects: Iterable[pb.Object], has_systemd: bool, keep: bool
+) -> None:
+    """Run the drill and send its report. With ``keep``, supervise the resources until the sandbox is killed.
 
     The steps are reported only at the end, because resources that came up must also stay up. ``has_systemd`` says that
     systemd is PID 1 of the sandbox.
@@ -179,8 +181,9 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
         await anyio.sleep(max(0.0, up_at + MIN_UPTIME_SECONDS - anyio.current_time()) if all_up else 0.0)
         for step in (*(reporter() for reporter in reporters), *monitor_steps):
             send(step)
-        tasks.cancel_scope.cancel()
-    return duration
+        send(Finished(duration))
+        if not keep:
+            tasks.cancel_scope.cancel()
 
 
 async def _start_group(runners: Sequence[_ResourceRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:

@@ -54,10 +54,12 @@ def restrict_to_directories(directories: Iterable[str], staging: str) -> None:
     namespaces.pivot_root(staging)
 
 
-def build(staging: str, directories: Iterable[str], restored: Mapping[str, str]) -> None:
+def build(
+    staging: str, directories: Iterable[str], restored: Mapping[str, str], read_only: Collection[str] = ()
+) -> None:
     """Build the sandbox's file system below ``staging`` and make it the root. ``directories`` must have clones.
 
-    ``restored`` maps further directories to the ones that take their place.
+    ``restored`` maps further directories to the ones that take their place. ``read_only`` names some of its keys.
 
     The calling process must be PID 1 of a PID namespace and have its own mount table. Raises :class:`Refused` or
     ``OSError``.
@@ -97,7 +99,7 @@ def build(staging: str, directories: Iterable[str], restored: Mapping[str, str])
         namespaces.bind(f"{path}/{CLONE_SUBDIR}", root + path, NODEV | NOSUID)
     for path, source in sorted(restored.items()):
         os.makedirs(root + path, exist_ok=True)
-        namespaces.bind(source, root + path, NODEV | NOSUID)
+        namespaces.bind(source, root + path, NODEV | NOSUID | READONLY * (path in read_only))
     _mount_dev(f"{root}/dev")
     _mount_proc_and_sys(root)
     namespaces.pivot_root(root)
