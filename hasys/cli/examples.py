@@ -105,7 +105,12 @@ EXAMPLES: dict[str, list[str]] = {
     "rolling": ["hasys rolling -- sh -c 'apt-get update && apt-get -y upgrade'", "hasys rolling --reboot"],
     "cancel": ["hasys cancel OPERATION"],
     "what-if": ["hasys what-if", "hasys what-if n1 --interface eth0"],
-    "drill": ["hasys drill web --on n2", "hasys drill db --from-backup"],
+    "drill": [
+        "hasys drill web --on n2",
+        "hasys drill db --from-backup",
+        "hasys drill db --time 14:05 --for 2h",
+        "hasys drill db --exec -- mariadb-dump shop orders",
+    ],
     "run": ["hasys run n2 -- df -h /srv"],
     "data backup": [
         "hasys data backup shop --repository sftp:backup@192.0.2.50:shop",

@@ -29,12 +29,13 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 LATE_PACKAGES = (
-    "adoption", "api.schema", "backup", "comparison", "directories", "importing", "linux", "model", "monitors",
-    "ocf", "reconciler", "resources", "util",
+    "adoption", "api.schema", "backup", "comparison", "directories", "drill", "importing", "linux", "model",
+    "monitors", "ocf", "reconciler", "resources", "util",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (
-    "anyio.streams.tls", "google.protobuf.json_format", "hasys.directories.native", "hasys.guard.output_filter",
+    "anyio.streams.buffered", "anyio.streams.tls", "google.protobuf.json_format", "hasys.directories.native",
+    "hasys.guard.output_filter",
 )  # fmt: skip
 """What the kinds need besides those sources and the standard library. An upgrade replaces these files too."""
 IMPORT_RETRIES, RETRY_SECONDS = 10, 1.0

@@ -20,7 +20,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.node_steps import group_steps
+from hasys.api.schema.node_steps import backup_steps, group_steps
 from hasys.api.schema.node_steps.base import (
     NodeStep,
 )
@@ -36,7 +36,9 @@ from hasys.reconciler.cluster.persistent_object_cache import DiskCache
 from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
 from hasys.reconciler.cluster.store_client import StoreClient, WatchBatch, merge_initial_listing
 from hasys.reconciler.components import Components
+from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
 from hasys.reconciler.drills.coordinator import DrillCoordinator
+from hasys.reconciler.drills.inspections import Inspections
 from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
@@ -129,8 +131,12 @@ class Agent(Components):
             lambda resource: self.services[DATABASE_REPLICAS].get_or_create_replica(resource).get_replica(),
             config.run_dir,
             config.data_dir,
+            self._load_backups,
         )
         self._proofs = ProofDriller(node, cache, self._drills.run, self.store.report)
+        self._inspections = Inspections(
+            node, cache, self._drills, self._proofs, self.store.report, tasks, config.run_dir
+        )
         reboot_actions = self._run_reboot, partial(self._record_node_event, "NodeNotRebooted")
         self._reboot_handler = RebootHandler(node, config.reboot, cache, self.records, reboot_actions)
         self._supervision = SupervisionTracker(
@@ -185,7 +191,8 @@ class Agent(Components):
 
     async def _execute_operations(self) -> None:
         rebuild = group_steps.rebuild.handled_by(lambda request: rebuild_replicas(request, self.node, self.services))
-        self.step_handlers.update([rebuild])
+        inspect = group_steps.inspect_in_drill.handled_by(self._inspections.start)
+        self.step_handlers.update([rebuild, inspect, group_steps.cancel_drill.handled_by(self._inspections.cancel)])
         executor = CommandExecutor(
             self.node,
             Cgroup(self.cgroup.path / AGENT_DIR),
@@ -207,6 +214,11 @@ class Agent(Components):
     async def _run_drill(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:
         await self._kinds.prepare_request()
         return await self._proofs.run_requested(groups, timeout, from_backup)
+
+    async def _load_backups(self) -> FindSnapshot:
+        with anyio.CancelScope(shield=True):  # An aborted drill must not leave the service half loaded.
+            await self._kinds.load(backup_steps.SERVICE)
+        return self.services[FIND_SNAPSHOT]
 
     async def _get_step_handler(self, step: NodeStep[..., Any]) -> Callable[..., Any]:
         await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
@@ -239,6 +251,7 @@ class Agent(Components):
         self.start(
             self._reboot_handler,
             self._proofs,
+            self._inspections,
             DrillScheduler(node, cache, self._proofs.run_requested, store.report, self.reporter.record_event),
             QuarantineReporter(node, self.quarantine, cache, store.report),
         )

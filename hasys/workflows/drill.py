@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import group_steps
+from hasys.api.schema.node_steps.base import StepCall
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.drill_options import DrillOptions
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import CallError, call_step
@@ -17,6 +20,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_MARGIN_SECONDS = 60.0
 """Time beyond the drill's own limit that is allowed for cleaning up."""
+_OPTIONS_FEATURE = msg("feature.drill_options", "a drill with --time, --backup, --for or --cancel")
 
 
 async def run_drill(
@@ -26,13 +30,52 @@ async def run_drill(
 
     Raise ``Refused`` if the drill did not start or did not finish.
     """
+    if from_backup:
+        feature = msg("feature.backup_drill", "a drill from a backup")
+        await _require_level(cluster, feature, cluster_level.POSTGRESQL_OPERATIONS)
+    call = group_steps.drill([*dict.fromkeys(groups)], from_backup)
+    return await _request_report(cluster, call, node, limit, reason, lambda status: status.drill)
+
+
+async def inspect_in_drill(
+    cluster: Client, groups: Sequence[str], node: str, options: DrillOptions, reason: str
+) -> pb.DrillReport:
+    """Like :func:`run_drill`, but with options. The result is neither a proof nor the groups' last drill."""
+    await _require_level(cluster, _OPTIONS_FEATURE, cluster_level.BACKUPS)
+    call = group_steps.inspect_in_drill([*dict.fromkeys(groups)], options)
+    return await _request_report(cluster, call, node, options.limit_seconds, reason, lambda status: status.sandbox)
+
+
+async def cancel_drill(cluster: Client, groups: Sequence[str], node: str, reason: str) -> str:
+    """End a drill of the groups, if one is running or has kept its sandbox. Return the node."""
+    await _require_level(cluster, _OPTIONS_FEATURE, cluster_level.BACKUPS)
     group = (await cluster.get("Group", groups[0])).group
-    if from_backup:  # An agent of an earlier version would run the command as a program.
-        level = max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects)
-        if level < cluster_level.POSTGRESQL_OPERATIONS:
-            feature = msg("feature.backup_drill", "a drill from a backup")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
-    call, names, cause = group_steps.drill([*dict.fromkeys(groups)], from_backup), ", ".join(groups), ""
+    node = node or sandbox_node(group) or _default_drill_node(group)
+    await call_step(cluster, node, group_steps.cancel_drill(groups), reason)
+    return node
+
+
+def sandbox_node(group: pb.Group) -> str:
+    """Return the node that keeps a sandbox of the group, or ""."""
+    return group.status.sandbox.node if group.status.sandbox.kept_until.seconds > now().seconds else ""
+
+
+async def _require_level(cluster: Client, feature: str, level: int) -> None:
+    """An agent of an earlier version would run the command of the step as a program."""
+    if max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects) < level:
+        raise Refused(cluster_level.upgrade_required_message(feature, level))
+
+
+async def _request_report(
+    cluster: Client,
+    call: StepCall[None],
+    node: str,
+    limit: float,
+    reason: str,
+    get_report: Callable[[pb.GroupStatus], pb.DrillReport],
+) -> pb.DrillReport:
+    groups = call.arguments["groups"]
+    group, names, cause = (await cluster.get("Group", groups[0])).group, ", ".join(groups), ""
     try:
         await call_step(
             cluster, node or _default_drill_node(group), call, reason, timeout=limit, margin=TIMEOUT_MARGIN_SECONDS
@@ -48,8 +91,8 @@ async def run_drill(
                     cause=cause,
                 )
             ) from None
-    report = (await cluster.get("Group", groups[0])).group.status.drill
-    if report == group.status.drill:  # The report is unchanged, so the drill never started.
+    report = get_report((await cluster.get("Group", groups[0])).group.status)
+    if report.began == get_report(group.status).began:  # There is no new report, so the drill never started.
         raise Refused(
             msg("drill_workflow.not_started", "the drill of {names} did not start: {cause}", names=names, cause=cause)
         )

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.node_steps import (
+    backup_steps,
     group_change_steps,
     group_steps,
     job_steps,
@@ -36,6 +37,8 @@ from tests import ROOT
 
 RELEASE = "5144097a"
 LATER_STEPS: set[object] = {
+    group_steps.cancel_drill,
+    group_steps.inspect_in_drill,
     group_steps.skip_quarantine,
     pg.repair_settings,
     volume_steps.stage,
@@ -47,6 +50,7 @@ LATER_STEPS |= {
     getattr(schedule_steps, name)
     for name in ("take", "list_names", "list_running", "release", "offer", "install", "repeat")
 }
+LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == backup_steps.__name__}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
 LATER_STEPS |= {
     getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")

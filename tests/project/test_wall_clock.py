@@ -50,6 +50,8 @@ ALLOWED_READERS = {
     "resources/postgresql/restore/restorer.py": "whether the time that a user wants to restore has come yet",
     "reconciler/kinds/scheduled_jobs.py": "a check just before cron begins a minute",
     "reconciler/drills/scheduler.py": "the scheduled times of drills",
+    "reconciler/drills/snapshots.py": "the age of a backup, and the time up to which a replica has binary logs",
+    "cli/commands/drill.py": "whether a chosen time is in the future",
     "directories/worker/verification_schedule.py": "the hours and the time of a comparison; a jump only shifts it",
     "monitors/host_metrics.py": "display of a machine's clock",
     "node/doctor/audit_log.py": "the age of a record, which the audit log stamps with the wall clock",

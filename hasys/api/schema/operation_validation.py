@@ -49,7 +49,10 @@ _PROCESSES = ("store", "guard", "agent")
 
 def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
     """Return the groups named by a ``hasys drill`` command, which the agent runs itself, or () for other commands."""
-    call = group_steps.drill.parse(spec.command) if spec.type == pb.OperationSpec.Run and not spec.user else None
+    if spec.type != pb.OperationSpec.Run or spec.user:
+        return ()
+    steps = group_steps.drill, group_steps.inspect_in_drill, group_steps.cancel_drill
+    call = next(filter(None, (step.parse(spec.command) for step in steps)), None)
     return tuple(call.arguments["groups"]) if call else ()
 
 

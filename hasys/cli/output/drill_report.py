@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_time_conversion import format_elapsed
+from hasys.api.schema.protobuf_time_conversion import format_elapsed, now
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -13,6 +13,14 @@ def format_overdue_drill(group: str) -> str:
     return msg(
         "drill_summary.group_overdue", "the last drill is too old; run 'hasys drill {group}' for details", group=group
     )
+
+
+def format_kept_sandbox(report: pb.DrillReport, time_formatter: TimeFormatter) -> str:
+    """Return where a drill keeps its sandbox, or "" if it does not. A lost node cannot report the end."""
+    if report.kept_until.seconds <= now().seconds:
+        return ""
+    until = time_formatter(report.kept_until)
+    return msg("drill_summary.kept", "a sandbox runs on {node} until {time}", node=report.node, time=until)
 
 
 def format_drill_summary(report: pb.DrillReport, time_formatter: TimeFormatter) -> str:

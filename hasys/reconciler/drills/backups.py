@@ -1,13 +1,13 @@
-"""Restore the latest backups of the databases in a drill, and record the outcome as steps of its report."""
+"""Restore the backups of the databases in a drill, and record the outcome as steps of its report."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 import anyio
 
@@ -16,29 +16,40 @@ from hasys.drill.agent_messages import Outcome
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import HasysError
+from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.reconciler.cluster.store_client import set_reported_prose
+from hasys.resources.kind_registration import ServiceKey
 from hasys.util.quarantine import NoSpace
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
+    from hasys.reconciler.drills.snapshots import SnapshotRestore
     from hasys.resources.postgresql.replica import PostgresReplica
+
+STEP_KIND = "Backup"
+FindSnapshot: TypeAlias = Callable[
+    [pb.Group, str, float | None, pb.DrillReport, Path], Awaitable["SnapshotRestore | None"]
+]
+FIND_SNAPSHOT: ServiceKey[FindSnapshot] = ServiceKey()
+"""The counterpart for directories, which the agent loads with the backup service."""
 
 
 async def restore_backup(
     database: pb.PostgreSQL,
     replica: PostgresReplica,
     record: ReplicaRecord,
+    target: RecoveryTarget,
     report: pb.DrillReport,
     stack: AsyncExitStack,
 ) -> Mapping[Path, Path] | None:
-    """Restore the latest backup until ``stack`` is closed, and return the directories that replace the replica's.
+    """Restore a backup until ``stack`` is closed, and return the directories that replace the replica's.
 
     Return None if the backup cannot be restored, which fails the drill. Raise ``NoSpace``, which says nothing about it.
     """
-    step = report.steps.add(group=database.metadata.group, kind="Backup", name=database.metadata.name)
+    step = report.steps.add(group=database.metadata.group, kind=STEP_KIND, name=database.metadata.name)
     step.outcome, started = Outcome.FAILED, anyio.current_time()
     try:
-        restored = await stack.enter_async_context(replica.drill_restorer.restore(record))
+        restored = await stack.enter_async_context(replica.drill_restorer.restore(record, target))
     except NoSpace:
         raise
     except (HasysError, OSError) as e:
@@ -50,6 +61,12 @@ async def restore_backup(
     message = msg(
         "agent.drill_backup_restored", "backup {label}, recovered to LSN {lsn}", label=result.backup, lsn=result.lsn
     )
+    if target.time and not result.is_complete:
+        message += "; " + msg(
+            "agent.drill_archive_ends",
+            "the archive ends before the chosen time (last commit: {time}), so the latest commits may be missing",
+            time=result.last_commit or "-",
+        )
     set_reported_prose(step, message=message)
     if result.last_commit:
         age = time.time() - datetime.fromisoformat(result.last_commit).timestamp()

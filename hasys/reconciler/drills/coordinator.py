@@ -14,7 +14,8 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -28,13 +29,18 @@ from hasys.api.schema.protobuf_time_conversion import duration, event_time, seco
 from hasys.conversion.records import replica_record_of
 from hasys.drill import agent_messages
 from hasys.drill.agent_messages import ClonePass
+from hasys.drill.clients import SandboxRecord
 from hasys.drill.clone import CLONE_SUBDIR
+from hasys.linux import procfs
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
+from hasys.model.drill_options import SNAPSHOT_ID, DrillOptions
 from hasys.model.errors import HasysError, Refused
+from hasys.model.postgresql_restore import RecoveryTarget
+from hasys.model.snapshots import unknown_snapshot
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import set_reported_prose
-from hasys.reconciler.drills.backups import restore_backup
+from hasys.reconciler.drills.backups import STEP_KIND, FindSnapshot, restore_backup
 from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
@@ -76,6 +82,12 @@ class Drill:
     """All directories that are cloned."""
     restored: list[pb.PostgreSQL] = field(default_factory=list)
     """The databases that start from a backup instead of a clone."""
+    restored_groups: list[pb.Group] = field(default_factory=list)
+    """The groups whose directories start from a backup."""
+    options: DrillOptions = field(default_factory=DrillOptions)
+    on_kept: Callable[[pb.DrillReport, SandboxRecord], None] | None = None
+    limit: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+    """Expires at the timeout, or at the end of the time for which the sandbox is kept."""
     stopped_groups: Sequence[str] = ()
     """The groups that were already stopped when the drill began."""
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
@@ -95,6 +107,7 @@ class DrillCoordinator:
         open_replica: Callable[[pb.PostgreSQL], Awaitable[PostgresReplica]],
         run_dir: Path,
         data_dir: Path,
+        load_backups: Callable[[], Awaitable[FindSnapshot]] | None = None,
     ) -> None:
         """Create the coordinator.
 
@@ -108,6 +121,7 @@ class DrillCoordinator:
         self._interrupted_message = msg(
             "agent.drill_killed", "the drill was interrupted because its processes on {node} were terminated", node=node
         )
+        self._load_backups = load_backups
         self._lock = anyio.Lock()
         self._running: Drill | None = None
         self._ready = anyio.Event()
@@ -135,25 +149,51 @@ class DrillCoordinator:
                     msg("agent.drill_group_stopped", "the drill was aborted because {group} was stopped", group=name)
                 )
 
+    async def cancel(self, groups: Iterable[str]) -> None:
+        """Abort a drill that includes one of the groups, and wait until its data is removed."""
+        if self._running is not None and set(groups) & set(self._running.groups):
+            self._abort(msg("agent.drill_cancelled", "the drill was cancelled"))
+            async with self._lock:
+                pass
+
     def _abort(self, reason: str) -> None:
         if (running := self._running) is not None and not running.abort_reason:
             running.abort_reason = reason
             self._cgroup.kill()
             running.scope.cancel()
 
-    async def run(self, groups: Sequence[str], timeout: float, from_backup: bool = False) -> pb.DrillReport:
+    async def run(
+        self,
+        groups: Sequence[str],
+        timeout: float,
+        from_backup: bool = False,
+        options: DrillOptions | None = None,
+        on_kept: Callable[[pb.DrillReport, SandboxRecord], None] | None = None,
+    ) -> pb.DrillReport:
         """Run a drill to completion, clean up after it, and return its report.
 
-        With ``from_backup``, each database that has a backup repository starts from its latest backup.
+        With ``from_backup``, all data that has backups starts from the latest one, or from the one that ``options``
+        select. If they keep the sandbox, ``on_kept`` receives the report, and this call lasts until the sandbox ends.
 
         Raises ``Refused`` if the drill cannot run, and ``DrillInconclusive`` if it ended for a reason unrelated to the
         groups.
         """
+        if self._running is not None and self._running.options.keep_seconds:
+            raise Refused(
+                msg(
+                    "agent.drill_sandbox_busy",
+                    "a drill keeps its sandbox on {node}; 'hasys status' shows its group, and "
+                    "'hasys drill GROUP --cancel' ends it",
+                    node=self._node,
+                )
+            )
         if self._lock.locked():
             raise Refused(msg("agent.drill_busy", "another drill is running on {node}", node=self._node))
         async with self._lock:
             drill, result = self._prepare(groups), pb.DrillReport()
-            drill.restored = _find_databases_with_backups(drill) if from_backup else []
+            drill.options, drill.on_kept = options or DrillOptions(), on_kept
+            if from_backup:
+                _select_backups(drill, self._cache.groups)
             self._running = drill
             try:
                 with drill.scope:
@@ -293,11 +333,12 @@ class DrillCoordinator:
     # ------------------------------------------------------------ execution
     async def _run_with_timeout(self, drill: Drill, timeout: float) -> pb.DrillReport:
         """Run the drill and return its report. Raises :class:`HasysError` or ``OSError`` if it is inconclusive."""
-        with anyio.move_on_after(timeout) as scope:
+        drill.limit.deadline = anyio.current_time() + timeout
+        with drill.limit:
             async with AsyncExitStack() as stack:
                 if (restored := await self._restore_backups(drill, stack)) is not None:
                     await self._execute(drill, restored)
-        timed_out = scope.cancelled_caught
+        timed_out = drill.limit.cancelled_caught
         if timed_out and not drill.report.HasField("began"):
             raise Refused(
                 msg("agent.drill_clone_timeout", "cloning the data timed out after {seconds:g} s", seconds=timeout)
@@ -314,18 +355,64 @@ class DrillCoordinator:
         """Return the restored directory that replaces each directory of a replica, or None if a restore has failed."""
         await self._ready.wait()
         restored: dict[str, str] = {}
+        if drill.restored or drill.restored_groups:  # A restore that is too slow fails the drill.
+            drill.report.began.CopyFrom(event_time())
+        if drill.restored_groups and not await self._restore_snapshots(drill):
+            return None
+        time = "" if drill.options.time is None else datetime.fromtimestamp(drill.options.time, UTC).isoformat()
+        target = RecoveryTarget(time, backup=drill.options.backup)
         for database in drill.restored:
-            if not drill.report.HasField("began"):  # A restore that is too slow fails the drill.
-                drill.report.began.CopyFrom(event_time())
             records = self._cache.groups[database.metadata.group].status.copies
             record = replica_record_of(records.get(database.metadata.name, pb.Copies()))
             directories = await restore_backup(
-                database, await self._open_replica(database), record, drill.report, stack
+                database, await self._open_replica(database), record, target, drill.report, stack
             )
             if directories is None:
                 return None
             restored |= {str(path): str(source) for path, source in directories.items()}
         return restored
+
+    async def _restore_snapshots(self, drill: Drill) -> bool:
+        """Restore directories into the places of their clones, and return whether that succeeded.
+
+        An ID names a snapshot of the last group, which needs the others. Its time then applies to all other data.
+        """
+        assert self._load_backups is not None
+        find_snapshot = await self._load_backups()
+        for group in reversed(drill.restored_groups):
+            time, backup = drill.options.time, drill.options.backup
+            backup_id = backup if SNAPSHOT_ID.fullmatch(backup) else ""
+            restore = await find_snapshot(group, backup_id, time, drill.report, self._cgroup.path)
+            if restore is None:
+                return False
+            if backup_id:
+                drill.options = replace(drill.options, backup="", time=time or restore.snapshot.time)
+            paths = [path for path, owner in drill.directories.items() if owner == group.metadata.name]
+            sizes = {path: restore.snapshot.directory_bytes.get(path, 0) for path in paths}
+            await self._list_clones(drill, paths)
+            async with self._spawn("stage", paths, "--sizes", json.dumps(sizes)) as process:
+                messages = _read_messages(process)
+                if await anext(messages, None) is None:
+                    raise Refused(self._interrupted_message)
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(self._abort_at_exit, messages)
+                    await restore.run(paths, time)
+                    tasks.cancel_scope.cancel()
+            if restore.step.outcome != agent_messages.Outcome.OK:
+                return False
+        return True
+
+    async def _abort_at_exit(self, messages: AsyncIterator[agent_messages.DrillMessage]) -> None:
+        try:
+            await anext(messages, None)
+        except HasysError as e:
+            self._abort(str(e))
+        self._abort(self._interrupted_message)
+
+    async def _list_clones(self, drill: Drill, paths: Iterable[str]) -> None:
+        drill.clones += paths
+        await to_thread.run_sync(ensure_private_directory, self._clone_list.parent)
+        await to_thread.run_sync(replace_file, self._clone_list, json.dumps(drill.clones).encode())
 
     async def _execute(self, drill: Drill, restored: Mapping[str, str]) -> None:
         """Clone the other data, run the resources in the sandbox, and fill in the drill's report."""
@@ -335,19 +422,19 @@ class DrillCoordinator:
             if item.HasField("postgresql") and item.postgresql not in drill.restored
         ]
         database_paths = [await database.directories() for database in databases]
-        drill.clones += [*drill.directories, *(path for paths in database_paths for path in paths)]
-        if drill.clones:
-            await to_thread.run_sync(ensure_private_directory, self._clone_list.parent)
-            await to_thread.run_sync(replace_file, self._clone_list, json.dumps(drill.clones).encode())
-            ages = [await self._clone_directories(drill.directories)] if drill.directories else []
+        directories = {path: group for path, group in drill.directories.items() if path not in drill.clones}
+        if directories or databases:
+            await self._list_clones(drill, [*directories, *(path for paths in database_paths for path in paths)])
+            ages = [await self._clone_directories(directories)] if directories else []
             ages += [await self._clone_database(*item) for item in zip(databases, database_paths, strict=True)]
             drill.report.data_age.CopyFrom(duration(round(max(*ages, seconds(drill.report.data_age)), 1)))
-        if not drill.restored:
+        if not drill.report.HasField("began"):
             drill.report.began.CopyFrom(event_time())
         objects = api_pb2.ListResponse(objects=drill.objects).SerializeToString()
         systemd_flag = ["--systemd"] if any(item.HasField("systemd_unit") for item in drill.objects) else []
         arguments = ("--node", self._node, "--groups", ",".join(drill.groups), *systemd_flag)
         arguments += ("--restored", json.dumps(restored)) if restored else ()
+        arguments += ("--keep",) if drill.options.keep_seconds else ()
         async with self._spawn("play", drill.clones, *arguments) as process:
             assert process.stdin is not None
             await process.stdin.send(b"%d\n%s" % (len(objects), objects))
@@ -356,8 +443,21 @@ class DrillCoordinator:
                     drill.report.steps.append(_to_proto_step(message))
                 elif isinstance(message, agent_messages.Finished):
                     drill.report.took.CopyFrom(duration(round(message.took, 3)))
-        if not drill.report.HasField("took"):
+                    if drill.options.keep_seconds:
+                        self._keep(drill, process.pid)
+        if not drill.report.HasField("took") or drill.options.keep_seconds:
             raise Refused(self._interrupted_message)
+
+    def _keep(self, drill: Drill, supervisor: int) -> None:
+        """Let the sandbox run on, even after a failure: the database may be up although a later step is not."""
+        assert drill.on_kept is not None
+        drill.limit.deadline = anyio.current_time() + drill.options.keep_seconds
+        report = pb.DrillReport()
+        report.CopyFrom(drill.report)
+        set_reported_prose(report, trouble=_describe_failure(report))
+        for pid in procfs.process_tree(supervisor)[1:2]:
+            record = SandboxRecord(tuple(drill.groups), pid, procfs.started_at(pid) or 0, str(self._cgroup.path))
+            drill.on_kept(report, record)
 
     async def _clone_directories(self, directories: Mapping[str, str]) -> float:
         """Clone replicated directories and return the age of the data in seconds.
@@ -438,18 +538,29 @@ class DrillCoordinator:
                 await process.aclose()
 
 
-def _find_databases_with_backups(drill: Drill) -> list[pb.PostgreSQL]:
-    """Return the databases of a drill that have a backup repository. Raises ``Refused`` if there is none."""
-    databases = [item.postgresql for item in drill.objects if item.postgresql.spec.HasField("backup")]
-    if not databases:
+def _select_backups(drill: Drill, groups: Mapping[str, pb.Group]) -> None:
+    """Decide which data starts from a backup, and report the rest. Raises ``Refused`` if there are no backups."""
+    databases = [item.postgresql for item in drill.objects if item.HasField("postgresql")]
+    drill.restored = [database for database in databases if database.spec.HasField("backup")]
+    # A snapshot without directories matters only as the name of a time.
+    names = {*drill.directories.values(), *(drill.groups[-1:] if SNAPSHOT_ID.fullmatch(drill.options.backup) else ())}
+    names = {name for name in names if groups[name].spec.HasField("backup")}
+    drill.restored_groups = [groups[name] for name in drill.groups if name in names]
+    if not (drill.restored or drill.restored_groups):
         raise Refused(
             msg(
                 "agent.drill_no_backups",
-                "{names} has no PostgreSQL database with backups; see 'hasys docs postgresql-backup'",
+                "{names} has no backups; set them up with 'hasys data backup GROUP --repository REPOSITORY'",
                 names=", ".join(drill.groups),
             )
         )
-    return databases
+    if drill.options.backup and not (drill.restored or SNAPSHOT_ID.fullmatch(drill.options.backup)):
+        raise unknown_snapshot(drill.options.backup)
+    current = [(name, name) for name in sorted({*drill.directories.values()} - names)]
+    current += [(item.metadata.group, item.metadata.name) for item in databases if item not in drill.restored]
+    for group, name in current:
+        step = drill.report.steps.add(group=group, kind=STEP_KIND, name=name, outcome=agent_messages.Outcome.LEFT_OUT)
+        set_reported_prose(step, message=msg("agent.drill_current_data", "no backups; the drill uses the current data"))
 
 
 def _make_clone_pass_runner(process: Process) -> Callable[[ClonePass], Awaitable[int]]:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
 
 import anyio
 
@@ -143,17 +143,23 @@ class ProofDriller:
 
     async def run_requested(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:
         """Run a drill for a user or a schedule. See :meth:`DrillCoordinator.run`."""
+        async with self.suspended():
+            if not from_backup:
+                return await self._drill_and_record(groups, timeout, DrillInconclusive)
+            report = await self._drill(groups, timeout, from_backup)
+            report.from_backup = any(map(self._find_monitors, report.groups))  # An older leader would store the field.
+            return report
+
+    @asynccontextmanager
+    async def suspended(self) -> AsyncIterator[None]:
+        """End the automatic drill, and start none until the block exits."""
         self._requests += 1
         try:
             if self._automatic is not None:
                 scope, ended = self._automatic
                 scope.cancel()
                 await ended.wait()
-            if not from_backup:
-                return await self._drill_and_record(groups, timeout, DrillInconclusive)
-            report = await self._drill(groups, timeout, from_backup)
-            report.from_backup = any(map(self._find_monitors, report.groups))  # An older leader would store the field.
-            return report
+            yield
         finally:
             self._requests -= 1
 

@@ -8,6 +8,7 @@ from hasys.api.schema.node_steps.base import InAgent, step
 from hasys.api.schema.node_steps.formats import TEXT, WORDS, plain_words
 from hasys.api.schema.string_formats import check_label
 from hasys.model.coded_messages import msg
+from hasys.model.drill_options import DrillOptions
 from hasys.model.replica_rebuild import RebuildRequest
 
 _COMPARISON = InAgent(
@@ -21,6 +22,7 @@ _REBUILD = InAgent(
 )
 _SKIP = InAgent(msg("promotable.quarantine_skipped", "skipped the quarantine"), None, kind="ocf_resource")
 _DRILL = InAgent(msg("agent.drill_passed", "passed"), None)
+_CANCELLATION = InAgent(msg("agent.drill_cancelled", "the drill was cancelled"), None)
 
 
 def _write_rebuild(request: RebuildRequest) -> list[str]:
@@ -33,14 +35,24 @@ def _read_rebuild(group: str, *options: str) -> list[RebuildRequest]:
     return [RebuildRequest(group, databases, options[-1] == "--directories")]
 
 
+def _read_groups(words: Sequence[str]) -> Sequence[str]:
+    if not words or any(map(check_label, words)):
+        raise ValueError(words)
+    return words
+
+
 def _read_drill(*words: str) -> tuple[Sequence[str], bool]:
     from_backup = words[-1] == "--from-backup"
-    groups = words[:-1] if from_backup else words
-    if not groups or any(map(check_label, groups)):
-        raise ValueError(words)
-    return groups, from_backup
+    return _read_groups(words[:-1] if from_backup else words), from_backup
 
 
+def _read_inspection(*words: str) -> tuple[Sequence[str], DrillOptions]:
+    count = sum(not word.startswith("-") for word in words)
+    return _read_groups(words[:count]), DrillOptions.from_words(*words[count:])
+
+
+_INSPECTED = plain_words(lambda groups, options: [*groups, *options.to_words()], _read_inspection)
+_CANCELLED = plain_words(lambda groups: [*groups, "--cancel"], lambda *words: [_read_groups(words[:-1])])
 _GROUPS = plain_words(lambda groups, from_backup: [*groups, *["--from-backup"] * from_backup], _read_drill)
 _REPLICAS = plain_words(_write_rebuild, _read_rebuild)
 
@@ -63,3 +75,13 @@ def skip_quarantine(group: str) -> None:
 @step("drill", _GROUPS, in_agent=_DRILL, is_internal=False)
 def drill(groups: Sequence[str], from_backup: bool) -> None:
     """Run a drill, and store its report in the groups."""
+
+
+@step("drill", _INSPECTED, in_agent=_DRILL, is_internal=False)
+def inspect_in_drill(groups: Sequence[str], options: DrillOptions) -> None:
+    """Run a drill at a chosen time or backup, or one that keeps its sandbox. Its report goes to ``status.sandbox``."""
+
+
+@step("drill", _CANCELLED, in_agent=_CANCELLATION, is_internal=False, timeout=600.0)
+def cancel_drill(groups: Sequence[str]) -> None:
+    """End the node's drill, if it includes one of the groups."""

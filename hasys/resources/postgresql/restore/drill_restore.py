@@ -1,4 +1,4 @@
-"""Recover the latest backup for a drill, using only what the repository holds."""
+"""Recover a backup for a drill, using only what the repository holds."""
 
 from __future__ import annotations
 
@@ -39,13 +39,14 @@ class DrillRestorer:
         self._lock = anyio.Lock()
 
     @asynccontextmanager
-    async def restore(self, record: ReplicaRecord) -> AsyncIterator[RestoredBackup]:
-        """Yield the latest backup, recovered to the end of the archive. Raise ``HasysError`` or ``OSError``."""
+    async def restore(self, record: ReplicaRecord, target: RecoveryTarget) -> AsyncIterator[RestoredBackup]:
+        """Yield a backup, recovered to the target or the end of the archive. Raise ``HasysError`` or ``OSError``."""
         async with self._lock:
             try:
                 await self._remove()
                 recovery = Recovery(self._context, self._area, self._threads)
-                result = await recovery.run(RecoveryTarget(), CurrentHistory(record.known_system, record.line))
+                history = CurrentHistory(record.known_system, record.line, accepts_early_end=True)
+                result = await recovery.run(target, history)
                 await self._threads.run(self._copy_node_settings)
                 tablespaces = await self._threads.run(self._area.tablespaces)
                 yield RestoredBackup(result, {self._context.cluster.data: self._area.data, **tablespaces})

@@ -77,6 +77,8 @@ class CurrentHistory:
     """
     acknowledged: int | None = None
     """If this node's replica has every acknowledged commit, a position that its WAL must reach."""
+    accepts_early_end: bool = False
+    """Whether the WAL may end before a target time, as the archive of an idle database does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -456,7 +458,7 @@ class Recovery:
             and current.acknowledged is not None
             and state.position >= current.acknowledged
         )
-        if target.lsn or (target.time and plan.is_current and not has_all):
+        if target.lsn or (target.time and plan.is_current and not has_all and not current.accepts_early_end):
             raise Refused(
                 msg(
                     "postgresql_restore.target_not_reached",
