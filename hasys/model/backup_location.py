@@ -23,7 +23,7 @@ _OTHER_FORMS = (
 def check_location(location: str) -> str:
     """Return what is wrong with a location, or ""."""
     is_known = any(re.fullmatch(form, location) for form in (*_SFTP_FORMS, *_OTHER_FORMS))
-    if is_known and location.isprintable() and ".." not in location.split("/"):
+    if is_known and location.isprintable() and {".", ".."}.isdisjoint(location.split("/")):
         return ""
     return msg(
         "group_backup.invalid_location",

@@ -398,7 +398,7 @@ class GroupSpec(_message.Message):
 
     @_builtins.property
     def backup(self) -> Global___GroupBackup:
-        """Backs up the group's directories and settings with restic. If absent, the stored value is kept. {} removes it."""
+        """Backs up the group's directories and settings with restic. If absent, the stored value is kept."""
 
     def __init__(
         self,
@@ -436,7 +436,7 @@ class GroupBackup(_message.Message):
     KEEP_FIELD_NUMBER: _builtins.int
     APPEND_ONLY_FIELD_NUMBER: _builtins.int
     repository: _builtins.str
-    """A directory that all nodes share, or a location that begins with sftp:, s3: or rest:. If absent, the stored value is kept."""
+    """A directory that all nodes share, or a location that begins with sftp:, s3: or rest:. The word none ends the backups. If absent, the stored value is kept."""
     secrets: _builtins.str
     """The name under which the nodes keep the passphrase and the credentials. If absent, the stored value is kept."""
     append_only: _builtins.bool
@@ -447,7 +447,7 @@ class GroupBackup(_message.Message):
 
     @_builtins.property
     def keep(self) -> _duration_pb2.Duration:
-        """The age at which a backup is deleted."""
+        """The age at which a backup is deleted. The default applies only if no value is stored."""
 
     def __init__(
         self,

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import PurePosixPath
 
+from hasys.api.schema.errors import Fault
 from hasys.api.schema.field_rules import Problem
-from hasys.api.schema.kinds import Resource, kind_name, resource_kind
+from hasys.api.schema.kinds import RESOURCES, Ref, Resource, copy_object, kind_name, resource_kind, unwrap_resource
+from hasys.api.schema.post_apply_state_checks import PendingState
 from hasys.model.backup_location import check_location
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
 from hasys.v1 import objects_pb2 as pb
 
+NO_REPOSITORY = "none"
+"""Removes the settings. An empty message cannot mean that, because ``{appendOnly: false}`` is one too."""
 MIN_INTERVAL_SECONDS = 10
 MIN_GRACE_SECONDS, MAX_GRACE_SECONDS = 600, 6 * 3600
 """A backup may be late by one interval, within these bounds."""
@@ -18,19 +23,32 @@ MIN_GRACE_SECONDS, MAX_GRACE_SECONDS = 600, 6 * 3600
 
 def keep_stored_settings(spec: pb.GroupSpec, stored: pb.Group | None) -> None:
     """Complete an applied spec, so that a manifest from before the setup of backups does not end them."""
-    if spec.HasField("backup") and not spec.backup.ListFields():
+    if spec.backup.repository == NO_REPOSITORY:
         spec.ClearField("backup")
     elif stored is not None and stored.spec.HasField("backup"):
-        if not spec.HasField("backup"):
-            spec.backup.CopyFrom(stored.spec.backup)
-        elif spec.backup.repository in ("", stored.spec.backup.repository):
-            spec.backup.repository = stored.spec.backup.repository
-            spec.backup.secrets = spec.backup.secrets or stored.spec.backup.secrets
+        new, old = spec.backup, stored.spec.backup
+        if not new.repository:
+            new.repository = old.repository
+            new.append_only = new.append_only or old.append_only
+        if new.repository == old.repository:
+            new.secrets = new.secrets or old.secrets
+        if not new.HasField("every"):
+            new.every.CopyFrom(old.every)
+        if not new.HasField("keep"):  # The default could delete most of the backups.
+            new.keep.CopyFrom(old.keep)
+
+
+def with_stored_settings(obj: pb.Object, stored: pb.Object | None) -> pb.Object:
+    """Return a copy of an applied object with the backup settings that it will have."""
+    completed = copy_object(obj)
+    if completed.HasField("group"):
+        keep_stored_settings(completed.group.spec, None if stored is None else stored.group)
+    return completed
 
 
 def check(spec: pb.GroupSpec) -> Iterator[Problem]:
     """Yield the problems of the settings as a manifest may write them."""
-    if spec.backup.repository and (problem := check_location(spec.backup.repository)):
+    if spec.backup.repository not in ("", NO_REPOSITORY) and (problem := check_location(spec.backup.repository)):
         yield "spec.backup.repository", problem
     if spec.backup.repository and spec.mode == pb.GroupSpec.Farm:
         yield "spec.backup", msg("group_backup.farm", "a farm has no replicated data: remove this field")
@@ -53,6 +71,27 @@ def check_completed(group: pb.Group) -> Iterator[Problem]:
                 group=group.metadata.name,
             ),
         )
+
+
+def check_directories(state: PendingState, applied: Collection[Ref]) -> Iterator[Fault]:
+    """Refuse a repository in a group's data. It would be lost with that data, and would keep its mount busy."""
+    kinds = [kind.name for kind in RESOURCES.values() if kind.mount_point]
+    if not any(ref.kind in ("Group", *kinds) for ref in applied):
+        return
+    for group_ref, group in state.objects("Group"):
+        repository = group.group.spec.backup.repository
+        for ref, obj in state.objects(*kinds) if repository.startswith("/") else ():
+            resource, mount_point = unwrap_resource(obj), RESOURCES[ref.kind].mount_point
+            path = mount_point(resource) if mount_point and resource else ""
+            if path and PurePosixPath(repository).is_relative_to(path) and (ref in applied or group_ref in applied):
+                problem = msg(
+                    "group_backup.inside_data",
+                    "the backups of {group} are inside {path}, which holds the data of a group: choose a repository "
+                    "outside it",
+                    group=group_ref.name,
+                    path=path,
+                )
+                yield Fault(group_ref if group_ref in applied else ref, "spec", problem)
 
 
 def backup_nodes(group: pb.Group, nodes: Mapping[str, pb.Node]) -> list[str]:

@@ -166,6 +166,7 @@ class _Validator:
         for ref, obj in valid:
             yield from self._check_against_state(ref, obj)
         yield from group_placement.check_rules(self._view, self._applied)
+        yield from group_backups.check_directories(self._state, self._applied)
         for kind in RESOURCES.values():
             if kind.check_group is not None:
                 groups = {ref.group for ref, _ in self._state.objects(kind.name)}

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 import click
 
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
+from hasys.api.schema.group_backups import with_stored_settings
+from hasys.api.schema.kinds import Ref, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.api.schema.offline_validation import check_offline
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
@@ -294,7 +295,7 @@ def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) 
 
 def _with_store_defaults(after: pb.Object, before: pb.Object | None) -> pb.Object:
     """Return ``after`` with the defaults and metadata that the store adds, so that a diff shows only real changes."""
-    stored = copy_object(after)
+    stored = with_stored_settings(after, before)
     fill_defaults(stored)
     if before is not None:
         metadata(stored).CopyFrom(metadata(before))

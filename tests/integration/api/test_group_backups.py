@@ -1,0 +1,64 @@
+"""Test that the backup settings of a group change only on purpose."""
+
+import pytest
+
+from hasys.api.schema.errors import Invalid
+from hasys.api.server.editor_permissions import check_editor_changes
+from hasys.model.cluster_level import BACKUPS
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import pattern
+from tests.support.store.builders import group
+
+pytestmark = pytest.mark.anyio
+SETTINGS = {"repository": "/srv/backups", "secrets": "a", "every": {}, "keep": {"seconds": 7200}, "append_only": True}
+
+
+def web(**backup):
+    obj = group("web")
+    obj.group.spec.backup.CopyFrom(pb.GroupBackup(**backup))
+    return obj
+
+
+@pytest.mark.parametrize(
+    ("applied", "changes"),
+    [
+        (group("web"), {}),
+        (web(every={"seconds": 60}), {"every": {"seconds": 60}}),
+        (web(append_only=False), {}),
+        (web(repository="/b", secrets="b"), {"repository": "/b", "secrets": "b", "append_only": None}),
+    ],
+)
+async def test_absent_settings_are_kept(cluster, applied, changes):
+    client = await cluster.client()
+    await client.apply([web(**SETTINGS)])
+    await client.apply([applied])
+    assert (await client.get("Group", "web")).group.spec.backup == pb.GroupBackup(**SETTINGS | changes)
+
+
+async def test_repository_none_ends_the_backups(cluster):
+    client = await cluster.client()
+    await client.apply([web(**SETTINGS)])
+    await client.apply([web(repository="none")])
+    assert not (await client.get("Group", "web")).group.spec.HasField("backup")
+
+
+async def test_unusable_settings_are_refused(cluster):
+    client = await cluster.client()
+    await client.apply([web(**SETTINGS)])
+    with pytest.raises(Invalid, match=pattern("group_backup.not_set_up")):
+        await client.apply([web(repository="/b")])
+    directory = pb.Object(replicated_directory={"metadata": {"name": "d", "group": "web"}, "spec": {"path": "/srv"}})
+    with pytest.raises(Invalid, match=pattern("group_backup.inside_data")):
+        await client.apply([directory])
+
+
+async def test_settings_need_their_level(cluster):
+    client = await cluster.client()
+    cluster.set_feature_level(BACKUPS - 1)
+    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported")):
+        await client.apply([web(**SETTINGS)])
+
+
+def test_editor_can_omit_the_settings_but_not_remove_them():
+    assert not list(check_editor_changes(group("web"), web(**SETTINGS), None, ()))
+    assert list(check_editor_changes(web(repository="none"), web(**SETTINGS), None, ()))
