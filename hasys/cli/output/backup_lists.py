@@ -15,7 +15,7 @@ from rich.text import Text
 from hasys.api.schema import group_backups
 from hasys.api.schema.json_output import backup_status_json, group_backup_json
 from hasys.api.schema.prose_fields import get_prose
-from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
+from hasys.cli.output.backup_summary import list_backup_problems, list_omissions, summarize_backups
 from hasys.cli.output.database_backups import render_backups, summarize_status
 from hasys.cli.output.printing import make_table, make_time_formatter, stdout_console
 from hasys.cli.output_translation import translate
@@ -76,6 +76,7 @@ def render_group(listing: GroupListing) -> Iterator[RenderableType]:
             parts.append(msg("database_backups.next", "the next one is due at {time}", time=due))
         yield _text(join_texts("; ", parts))
     yield from (_text(line, "yellow") for line in list_backup_problems(view, short_time))
+    yield from map(_text, list_omissions(view))
     for name, status in listing.databases.items():
         yield Text(f"\nPostgreSQL {name}", "bold")
         yield from render_backups(status)

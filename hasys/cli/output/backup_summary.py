@@ -21,6 +21,7 @@ def summarize_backups(view: api.GroupBackupView, format_time: TimeFormatter) -> 
     if view.status.running:
         yield msg("database_backups.running", "a backup is running")
     yield from list_backup_problems(view, format_time)
+    yield from list_omissions(view)
 
 
 def list_backup_problems(view: api.GroupBackupView, format_time: TimeFormatter) -> Iterator[str]:
@@ -36,6 +37,13 @@ def list_backup_problems(view: api.GroupBackupView, format_time: TimeFormatter) 
         if backup.mass_change:
             yield msg("backup_summary.mass_change", "mass change of files before {time}", time=format_time(backup.time))
             break
-    yield from filter(None, (get_prose(status, "warning"), get_prose(status, "notes")))
+    if status.warning:
+        yield get_prose(status, "warning")
+
+
+def list_omissions(view: api.GroupBackupView) -> Iterator[str]:
+    """Yield what the backups lack. That can be intended, so it is not highlighted like a problem."""
+    if view.status.notes:
+        yield get_prose(view.status, "notes")
     if view.not_covered:
         yield describe_uncovered(view.not_covered)

@@ -42,6 +42,7 @@ def connect(config: NodeConfig, repository: str, base: str, envelope: Envelope, 
     except RepositoryMissing:
         if not create:
             raise
+        _check_unused(repository)
         return _create(config, files, names) if passphrases else Access()
     return replace(_store(config, files, names), repository_id=repository_id)
 
@@ -65,6 +66,19 @@ def _try_passphrases(
             repository=location,
         )
     )
+
+
+def _check_unused(repository: str) -> None:
+    """Among the remains of a repository, restic would add a second master key, and could then read only a part."""
+    for name in ("data", "index", "keys", "snapshots") if repository.startswith("/") else ():
+        if any(path.is_file() for path in Path(repository, name).rglob("*")):
+            raise Refused(
+                msg(
+                    "backup_setup.remains",
+                    "{path} has other files, or the remains of a repository; choose an empty directory",
+                    path=repository,
+                )
+            )
 
 
 def _create(config: NodeConfig, files: dict[str, str], names: Sequence[str]) -> Access:

@@ -77,7 +77,12 @@ def _report_snapshot(snapshot: Snapshot, report: ProgressCallback, warn: Progres
 
 
 def describe_mass_change(snapshot: Snapshot) -> str:
-    return msg("data_backup.mass_change", "mass change in {paths}", paths=", ".join(snapshot.mass_changes))
+    return msg(
+        "data_backup.mass_change",
+        "mass change in {paths}; the last backup before it is {id}",
+        id=(snapshot.last_intact or snapshot.previous)[:8],
+        paths=", ".join(snapshot.mass_changes),
+    )
 
 
 async def _back_up_database(cluster: Client, name: str, report: ProgressCallback) -> None:

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import math
 import secrets
+import shlex
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import backup_setup_steps as steps
 from hasys.api.schema.node_steps import backup_steps
+from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.util.backup_secrets import PASSPHRASE
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.data.access import Dialog, connect_repository, copy_secrets, install_programs
-from hasys.workflows.data.database_setup import set_up_databases
+from hasys.workflows.data.database_setup import select_databases, set_up_databases
 from hasys.workflows.data.group_data import GroupData
 from hasys.workflows.data.listing import Source, list_snapshots
 from hasys.workflows.data.setup_plan import DAY_SECONDS, SetupPlan, with_backup
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
 
 async def execute_setup(cluster: Client, plan: SetupPlan, files: Mapping[str, str], dialog: Dialog) -> None:
     """Carry out a plan. ``files`` are the secrets that the user has given. Raises ``HasysError``."""
+    if plan.keeps_less and not dialog.confirm(msg("cli_module.confirm_apply", "Apply this?")):
+        raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
     spec, nodes = pb.GroupBackup(), plan.data.list_reachable_nodes()
     spec.CopyFrom(plan.spec)
     if plan.facts:
@@ -47,6 +51,22 @@ async def turn_off(cluster: Client, data: GroupData) -> None:
             await turn_off_backups(cluster, name)
     if data.spec.repository:
         await _apply(cluster, data.name, pb.GroupBackup())
+
+
+def list_setup_commands(data: GroupData) -> Iterator[str]:
+    """Yield the commands that return to the group's present repositories."""
+    spec, following = data.spec, select_databases(data, data.spec.repository)
+    for name, database in data.databases.items():
+        if database.spec.HasField("backup") and name not in following:
+            values = {
+                key: getattr(database.spec.backup, key) for key in ("repository", "config", "stanza", "keep_full")
+            }
+            options = [f"--{key.replace('_', '-')}={value}" for key, value in values.items() if value]
+            yield shlex.join(["hasys", "postgresql", "backup", "setup", name, *options])
+    if spec.repository:
+        retention = ["--append-only"] if spec.append_only else ["--keep", format_duration(spec.keep)]
+        options = ["--repository", spec.repository, "--every", format_duration(spec.every), *retention]
+        yield shlex.join(["hasys", "data", "backup", data.name, *options])
 
 
 async def _apply(cluster: Client, group: str, spec: pb.GroupBackup) -> None:

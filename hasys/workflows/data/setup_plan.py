@@ -15,6 +15,7 @@ from hasys.model.backup_setup import PGBACKREST, NodeFacts
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.protected_paths import is_within
+from hasys.model.snapshots import format_time
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.data.access import list_programs
 from hasys.workflows.data.database_setup import select_databases
@@ -47,6 +48,13 @@ class SetupPlan:
     """The databases that will use the repository."""
     facts: Mapping[str, NodeFacts]
     """By reachable node, beginning with the Active. Empty if the repository and its secrets stay as they are."""
+
+    @property
+    def keeps_less(self) -> bool:
+        """Whether backups will be deleted that the present settings keep."""
+        old, new = self.data.spec, self.spec
+        is_shorter = old.append_only or new.keep.seconds < old.keep.seconds
+        return is_shorter and new.repository == old.repository and not new.append_only
 
 
 async def plan_setup(cluster: Client, data: GroupData, settings: Settings, *, has_secrets: bool) -> SetupPlan:
@@ -145,7 +153,7 @@ def describe_settings(group: str, spec: pb.GroupBackup) -> str:
         if spec.every.seconds
         else msg("data_backup.on_request", "only on request"),
         msg("data_backup.append_only", "never deleted by hasys")
-        if spec.append_only
+        if spec.append_only or not spec.every.seconds
         else msg(
             "data_backup.keep", "kept for {duration}", duration=format_duration(spec.keep) if rest else f"{days}d"
         ),
@@ -175,10 +183,9 @@ def describe_plan(plan: SetupPlan) -> Iterator[str]:
 
 def list_warnings(plan: SetupPlan) -> Iterator[str]:
     data, spec = plan.data, plan.spec
-    oldest = min((backup.time.seconds for backup in group_backups.current_status(data.group).backups), default=0)
-    keeps_less = not spec.append_only and (data.spec.append_only or spec.keep.seconds < data.spec.keep.seconds)
-    if keeps_less and spec.repository == data.spec.repository and 0 < oldest < time.time() - spec.keep.seconds:
-        yield msg("data_backup.will_expire", "the backups that are older than this will be deleted")
+    if plan.keeps_less:
+        horizon = format_time(time.time() - spec.keep.seconds)
+        yield msg("data_backup.will_expire", "the backups from before {time} will be deleted", time=horizon)
     if not plan.facts:
         return
     if data.spec.repository not in ("", spec.repository):

@@ -90,6 +90,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/installation/rollback.py",
     ),
     "PostgreSQL": (
+        # Databases and directories are backed up with different tools.
+        "workflows/data/", "node/backup_setup/", "cli/commands/protect/backup_offer.py",
         "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/preparation.py",
         "workflows/protection/group_change/",
         "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
@@ -108,6 +110,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
     ),
     "ReplicatedDirectory": (
+        "workflows/data/", "cli/commands/protect/backup_offer.py",
         "node/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",

@@ -14,7 +14,6 @@ from hasys.cli.commands.data.dialog import TerminalDialog
 from hasys.cli.commands.data.repository import repository_options
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
-from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NoMajority, Refused
 from hasys.workflows.data import setup, setup_plan
@@ -136,12 +135,5 @@ def _turn_off(data: GroupData, dialog: TerminalDialog, *, dry_run: bool) -> None
             name=data.name,
         )
     )
-    if data.spec.repository:
-        dialog.report(
-            msg(
-                "cli_data.turn_on_again",
-                "to use it again, run 'hasys data backup {group} --repository {repository}'",
-                group=data.name,
-                repository=shell_word(data.spec.repository),
-            )
-        )
+    for command in setup.list_setup_commands(data):
+        dialog.report(msg("cli_data.turn_on_again", "to turn them on again, run: {command}", command=command))

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hasys.api.schema.group_backups import owner_of
 from hasys.cli.cluster_connection import ClusterClient, run_even_alone
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.data.repository import borrow_repository, repository_options
@@ -89,7 +90,7 @@ async def _show_group(cluster: ClusterClient, query: _Query) -> None:
     if not (data.spec.repository if query.path else data.has_backups):
         raise NotFound(not_set_up_message(data.name))
     if query.path:
-        await _show_files(cluster, source_of(data), query)
+        await _show_files(cluster, source_of(data), query, owner_of(data.group))
         return
     listing = await _read_databases(cluster, data)
     try:
@@ -122,9 +123,9 @@ async def _show_repository(cluster: ClusterClient, source: Source, query: _Query
         print_renderables([backup_lists.render_snapshots(snapshots, with_origin=True)])
 
 
-async def _show_files(cluster: ClusterClient, source: Source, query: _Query) -> None:
+async def _show_files(cluster: ClusterClient, source: Source, query: _Query, owner: str = "") -> None:
     snapshots, time = await list_snapshots(cluster, source, query.group), query.time.timestamp() if query.time else None
-    snapshot = select_snapshot(snapshots, backup_id=query.backup_id, time=time)
+    snapshot = select_snapshot(snapshots, backup_id=query.backup_id, time=time, owner=owner)
     entries = await list_files(cluster, source, snapshot.id, query.path)
     if query.is_json:
         print_json(backup_lists.files_json(snapshot, entries))
