@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,12 +15,15 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.data.group_data import not_set_up_message
 from hasys.workflows.data.setup_plan import Settings
 
 
-def offer_backups(group: str, *, may_ask: bool) -> None:
+def offer_backups(group: str, objects: Sequence[pb.Object], *, may_ask: bool) -> None:
     """Ask for a repository on a terminal. Otherwise print the command, but not to the output that scripts read."""
+    if not any(obj.HasField("replicated_directory") or obj.HasField("postgresql") for obj in objects):
+        return
     if may_ask and is_interactive():
         dialog = TerminalDialog(yes=False)
         try:

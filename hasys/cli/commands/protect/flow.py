@@ -9,6 +9,7 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
 from hasys.cli.commands.protect import jobs, proposal
+from hasys.cli.commands.protect.backup_offer import offer_backups
 from hasys.cli.commands.protect.local_parts import with_local_parts
 from hasys.cli.commands.protect.proof import NONE, ProofPlan, plan_proof, run_proof
 from hasys.cli.commands.protect.request import Request
@@ -74,7 +75,7 @@ def protect_without_module(request: Request) -> None:
                 )
             ),
         )
-        _report_result(request, proof)
+        _report_result(request, proof, objects)
 
 
 def protect_with_module(request: Request, definition: Module, values: dict[str, str]) -> None:
@@ -143,7 +144,7 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
         apply_or_roll_back(profile, group, request.timeout, install)
     if definition.notes:
         print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
-    _report_result(request, proof)
+    _report_result(request, proof, manifests.objects)
 
 
 def _plan_module(
@@ -228,10 +229,11 @@ def report_redundancy(group: str) -> None:
         print_message(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
 
 
-def _report_result(request: Request, proof: ProofPlan | None) -> None:
+def _report_result(request: Request, proof: ProofPlan | None, objects: Sequence[pb.Object]) -> None:
     error = run_proof(proof, request.timeout)
     report_redundancy(request.group)
     if request.address is not None:
         print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))
     if error:
         raise Refused(error)
+    offer_backups(request.group, objects, may_ask=not request.yes)
