@@ -15,7 +15,7 @@ from hasys.comparison.config_text import Digester, significant_lines
 from hasys.comparison.coverage import Coverage, GroupState
 from hasys.comparison.discovery import Discovery
 from hasys.comparison.examination import Examiner, Fact, References
-from hasys.comparison.group_records import GroupRecords
+from hasys.comparison.group_records import RECORDS_FILE, GroupRecords
 from hasys.comparison.job_facts import JobFacts
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
@@ -38,6 +38,8 @@ class GroupRequest:
     """The keys that any node has discovered."""
     state: GroupState | None = None
     """If set, the collection also looks for data, users and services outside the group."""
+    reads_replicas: bool = False
+    """Whether replicated configuration is read even if the group runs elsewhere."""
 
 
 @value_class
@@ -77,7 +79,7 @@ class Collector:
         self._findings: dict[str, _RuntimeFindings] = {}
         self._clock = clock
         self._own_paths = (str(data_dir),) if data_dir else ()
-        self._records = GroupRecords(data_dir / "comparison.json" if data_dir else None)
+        self._records = GroupRecords(data_dir / RECORDS_FILE if data_dir else None)
         self._coverages: dict[str, Coverage] = {}
         """The coverage of each group by its UID."""
         self._watch = WriteWatch(machine.root)
@@ -146,10 +148,12 @@ class Collector:
         findings = self._findings.setdefault(name, _RuntimeFindings(request.requirements))
         if pids := processes.find_processes(self._machine, discovery.cgroups):
             findings.usage = processes.inspect_processes(self._machine, pids)
-            if discovery.managed_configuration:
-                text = self._read_managed_configuration(discovery.managed_configuration)
-                self._configurations.append((tuple(discovery.managed_configuration), hash(text)))
-                findings.references = References.of(significant_lines(text))
+        if discovery.managed_configuration and (pids or request.reads_replicas):
+            text = self._read_managed_configuration(discovery.managed_configuration)
+            self._configurations.append((tuple(discovery.managed_configuration), hash(text)))
+            findings.references = References.of(significant_lines(text))
+        if request.state and request.keys:
+            self._records.get(request.state.uid).keys = request.keys
         discovery.add_usage(findings.usage)
         discovery.add_references(findings.references)
         coverage = self._coverages[request.state.uid] if request.state else None

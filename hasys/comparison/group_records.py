@@ -12,6 +12,9 @@ from hasys.util import dataclass_json, files
 
 log = logging.getLogger(__name__)
 
+RECORDS_FILE = "comparison.json"
+"""The name of the file in the node's data directory."""
+
 
 @dataclass(frozen=True, slots=True)
 class WrittenData:
@@ -50,6 +53,8 @@ class GroupRecord:
     """The users who own replicated files or have logged in."""
     services: tuple[str, ...] = ()
     """The local services that the group uses."""
+    keys: tuple[str, ...] = ()
+    """What any node has discovered. A backup on a Standby cannot see what the group's processes have loaded."""
 
 
 class GroupRecords:

@@ -143,6 +143,8 @@ class Blueprint:
     """The nodes that run a group."""
     images: Mapping[str, str] = field(default_factory=dict)
     """The ID of each Docker image."""
+    copies: str = ""
+    """The directory below which the source has the entries' content, if they are not its own files."""
 
     def encode(self) -> bytes:
         head = dataclass_json.encode(replace(self, entries=()))

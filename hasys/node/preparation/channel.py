@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -20,19 +21,12 @@ from hasys.v1 import api_pb2 as api
 TIMEOUT_SECONDS = 120.0
 
 
-class Channel:
-    """A connection to one offer."""
+class Reader(ABC):
+    """A source of the content of files."""
 
-    def __init__(self, client: Client, offer: str) -> None:
-        self._client, self._offer = client, offer
-
+    @abstractmethod
     async def read(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | None]:
-        """Return what :meth:`hasys.util.offers.Offer.read` returns on the source."""
-        request = api.ReadOfferRequest(offer=self._offer)
-        for path, offset, length in ranges:
-            request.ranges.add(path=os.fsencode(path), offset=offset, length=length)
-        response = await self._client.call("/hasys.v1.Nodes/ReadOffer", request, api.ReadOfferResponse, TIMEOUT_SECONDS)
-        return [None if index in response.missing else part for index, part in enumerate(response.parts)]
+        """Return the bytes at each path, offset and length, or None for a deleted file."""
 
     async def stream(self, path: str, offset: int = 0) -> AsyncIterator[bytes]:
         """Yield the content of an offered file from an offset to its end."""
@@ -45,8 +39,29 @@ class Channel:
             length = len(part)
             offset += length
 
+
+class Channel(Reader):
+    """A connection to one offer."""
+
+    def __init__(self, client: Client, offer: str, root: str = "") -> None:
+        self._client, self._offer, self._root = client, offer, root
+
+    def below(self, root: str) -> Channel:
+        """Return a channel that looks up every path below a directory of the source."""
+        return Channel(self._client, self._offer, root)
+
+    async def read(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | None]:
+        request = api.ReadOfferRequest(offer=self._offer)
+        for path, offset, length in ranges:
+            request.ranges.add(path=os.fsencode(self._root + path), offset=offset, length=length)
+        response = await self._client.call("/hasys.v1.Nodes/ReadOffer", request, api.ReadOfferResponse, TIMEOUT_SECONDS)
+        return [None if index in response.missing else part for index, part in enumerate(response.parts)]
+
+    async def read_whole(self, path: str) -> bytes:
+        return b"".join([part async for part in self.stream(path)])
+
     async def read_blueprint(self) -> Blueprint:
-        return Blueprint.decode(b"".join([part async for part in self.stream(DESCRIPTION)]))
+        return Blueprint.decode(await self.read_whole(DESCRIPTION))
 
 
 def connect(config: NodeConfig) -> Client:

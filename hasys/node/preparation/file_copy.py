@@ -14,7 +14,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
 from hasys.node.preparation.blueprint import DIRECTORY, FILE, LINK, Entry
-from hasys.node.preparation.channel import Channel
+from hasys.node.preparation.channel import Reader
 from hasys.node.preparation.entries import CONFIG_TREES, read_xattrs
 from hasys.node.preparation.file_plan import FilePlan
 from hasys.util import commands
@@ -24,7 +24,7 @@ from hasys.util.offers import MAX_RANGES, MAX_READ_BYTES
 _PROGRESS_BYTES = 256 << 20
 
 
-async def copy_files(plan: FilePlan, channel: Channel, on_progress: Callable[[str], None]) -> None:
+async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str], None]) -> None:
     """Change the files. The caller has put those that are replaced or removed into the quarantine."""
     for path in plan.removed:
         with _pinned(path) as place:
@@ -61,7 +61,7 @@ def create_entry(entry: Entry, path: str) -> None:
         _adjust(place, entry)
 
 
-async def _write_file(entry: Entry, path: str, head: bytes, channel: Channel, links: dict[str, str]) -> None:
+async def _write_file(entry: Entry, path: str, head: bytes, channel: Reader, links: dict[str, str]) -> None:
     with _pinned(path) as place:
         _make_room(place, entry)
         if entry.same_as and (first := links.setdefault(entry.same_as, path)) != path:

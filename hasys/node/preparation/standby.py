@@ -304,7 +304,7 @@ class Preparation:
         if plan.written:
             self._report(msg("preparation.copying", "copying files: {count}", count=len(plan.written)))
         self._quarantine([*plan.replaced, *plan.removed])
-        await copy_files(plan, self._channel, self._report)
+        await copy_files(plan, self._channel.below(self._blueprint.copies), self._report)
         systemctl("daemon-reload")
         paths = [entry.path for entry in self._blueprint.entries]
         if any(".so" in path for path in paths):

@@ -27,15 +27,17 @@ from hasys.util.offers import Offer
 from hasys.v1 import objects_pb2 as pb
 
 
-def offer(config: NodeConfig, name: str, needs: Needs, readers: list[str]) -> None:
-    async def list_objects() -> list[pb.Object]:
-        async with connect(config) as cluster:
-            return [obj for kind in ("Group", *MEMBER_KINDS) for obj in (await cluster.list(kind)).objects]
+async def list_objects(config: NodeConfig) -> list[pb.Object]:
+    """Return the groups, resources and monitors of the cluster."""
+    async with connect(config) as cluster:
+        return [obj for kind in ("Group", *MEMBER_KINDS) for obj in (await cluster.list(kind)).objects]
 
+
+def offer(config: NodeConfig, name: str, needs: Needs, readers: list[str]) -> None:
     for old in (*config.run_dir.glob("offers/*"), *config.data_dir.glob("offers/*")):
         if not Offer(config.run_dir, old.name).list_readers():
             withdraw(config, old.name)
-    blueprint, owners = survey(config, needs, grpc_event_loop.run(list_objects())), {}
+    blueprint, owners = survey(config, needs, grpc_event_loop.run(list_objects(config))), {}
     for path in (entry.path for entry in blueprint.entries if entry.type == FILE):
         owners[path] = 0
         with suppress(FileNotFoundError):

@@ -54,15 +54,21 @@ _Names = Mapping[str, list[str]]
 """The names in the comparison's keys, by kind."""
 
 
-def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Blueprint:
-    """Return the blueprint of a group. ``objects`` are the groups, resources and monitors of the cluster."""
+def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learned: Iterable[str] = ()) -> Blueprint:
+    """Return the blueprint of a group. ``objects`` are the groups, resources and monitors of the cluster.
+
+    ``learned`` has the keys that other nodes have discovered, for a group that does not run here.
+    """
     own = [obj for obj in objects if group_of(obj) == needs.group]
     needs, managed = _add_resources(needs, own), list_replicated_paths(objects)
     requirements = _build_requirements(needs, own)
     needs = replace(needs, units=tuple(dict.fromkeys(requirements.units)), jobs=requirements.jobs)
-    requests = {needs.group: GroupRequest(requirements), "": GroupRequest(Requirements(managed_paths=managed))}
+    request = GroupRequest(requirements, tuple(learned), reads_replicas=True)
+    requests = {needs.group: request, "": GroupRequest(Requirements(managed_paths=managed))}
     found = Collector(Machine(), ()).collect(requests, b"")[needs.group]
-    keys = [key for key, is_required in found.discovered.items() if is_required and key not in needs.accepted]
+    present = (key for key in request.keys if key in found.facts and found.facts[key].attributes)
+    discovered = {**{key: not key.startswith(("package:", "mount:")) for key in present}, **found.discovered}
+    keys = [key for key, is_required in discovered.items() if is_required and key not in needs.accepted]
     names, differing = _split_keys([*keys, *needs.differences]), _split_keys(needs.differences)
 
     examiner, inventory = open_examiner(config, managed), read_inventory()
@@ -77,7 +83,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object]) -> Bl
     for path in (*differing["file"], *differing["program"], *differing["library"]):
         files.add_exactly(path)
     databases = {name: database for name in needs.databases if (database := describe_database(name, files))}
-    used = {*needs.packages, *_split_keys(found.discovered)["package"]}
+    used = {*needs.packages, *_split_keys(discovered)["package"]}
     if names["locale"]:
         used.update(name for name in inventory.packages if _LOCALE_PACKAGE.fullmatch(name))
     software = _describe_software(inventory, files, needs, names["package"], used)
@@ -114,8 +120,11 @@ def _add_resources(needs: Needs, own: Sequence[pb.Object]) -> Needs:
     kept = [path for kind in _PATH_KINDS for path in accepted[kind]]
     local = (path for obj in own for path in obj.group.spec.local_paths)
     kept += (path for path in local if not any(is_within(key.partition(":")[2], path) for key in needs.differences))
+    tools = ["restic" for obj in own if obj.group.spec.backup.repository]
+    tools += ("pgbackrest" for obj in own if obj.postgresql.spec.backup.stanza)
     return replace(
         needs,
+        packages=(*needs.packages, *tools),
         replicated=(*needs.replicated, *list_replicated_paths(own)),
         databases=(*needs.databases, *(obj.postgresql.spec.cluster for obj in own if obj.HasField("postgresql"))),
         skipped=(*needs.skipped, *kept, *map(os.path.realpath, kept)),

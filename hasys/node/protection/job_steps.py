@@ -44,22 +44,22 @@ def get_handlers(config: NodeConfig) -> Handlers:
 
 def release(config: NodeConfig, group: str, jobs: list[str] | None, holder: str) -> None:
     if group and Path(names.CONFIG_DIR, group).is_dir():
-        with _open(config, group) as files:
+        with open_job_files(config, group) as files:
             files.release(jobs, is_holder=holder == config.name)
 
 
 def _take(config: NodeConfig, group: str, jobs: list[str]) -> None:
-    with _open(config, group) as files:
+    with open_job_files(config, group) as files:
         files.take(jobs)
 
 
 def _list_names(config: NodeConfig, group: str) -> list[str]:
-    with _open(config, group) as files:
+    with open_job_files(config, group) as files:
         return [job.name for job in files.list_own_jobs() if job.source != names.periodic_crontab(group)]
 
 
 def _list_running(config: NodeConfig, group: str, jobs: list[str]) -> list[str]:
-    with _open(config, group) as files:
+    with open_job_files(config, group) as files:
         return list_running(job for job in files.list_jobs(jobs) if job.is_among(jobs) and job.is_scheduled)
 
 
@@ -67,7 +67,7 @@ def _repeat(config: NodeConfig, group: str, job: str, dry_run: bool) -> str:
     # The gate opens some seconds after the move that has interrupted the job.
     if not wait_until(Path(names.open_link(group)).exists, _GATE_WAIT_SECONDS, 0.2):
         raise Refused(names.describe_closed_gate(group))
-    with _open(config, group) as files:
+    with open_job_files(config, group) as files:
         return start_run(files.machine, group, job, dry_run=dry_run)
 
 
@@ -75,23 +75,23 @@ def _offer(config: NodeConfig, group: str, name: str, readers: list[str]) -> Non
     if not readers:
         Offer(config.run_dir, name).withdraw()
         return
-    with _open(config, group) as files:
+    with open_job_files(config, group) as files:
         Offer(config.run_dir, name).publish(readers, dataclass_json.encode(export_definitions(files)))
 
 
 def _install(config: NodeConfig, group: str, name: str, source: str) -> None:
     definitions = dataclass_json.decode(list[Definition], asyncio.run(_read_offer(config, name, source)))
-    with _open(config, group) as files:
+    with open_job_files(config, group) as files:
         install_definitions(files, definitions)
 
 
 async def _read_offer(config: NodeConfig, name: str, source: str) -> bytes:
     async with open_channel(config, source, name) as channel:
-        return b"".join([part async for part in channel.stream(DESCRIPTION)])
+        return await channel.read_whole(DESCRIPTION)
 
 
 @contextmanager
-def _open(config: NodeConfig, group: str) -> Iterator[JobFiles]:
+def open_job_files(config: NodeConfig, group: str) -> Iterator[JobFiles]:
     if not re.fullmatch(r"[a-z0-9-]+", group):
         raise Refused(msg("api.malformed_request", "the request is malformed"))
     files = JobFiles(group, config.quarantine_index_dir, MachineWithReplicas())

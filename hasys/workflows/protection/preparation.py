@@ -73,10 +73,12 @@ async def plan_preparation(cluster: Client, needs: Needs, nodes: Sequence[str]) 
     if not standbys:
         return []
     async with _offering(cluster, needs, standbys) as offer:
-        return [_name_node(await call_step(cluster, node, steps.plan(offer, needs.source))) for node in standbys]
+        return [await plan_node(cluster, node, offer, needs.source) for node in standbys]
 
 
-def _name_node(plan: StandbyPlan) -> StandbyPlan:
+async def plan_node(cluster: Client, node: str, offer: str, source: str) -> StandbyPlan:
+    """Return what a node lacks of an offer. Each finding starts with the node's name."""
+    plan = await call_step(cluster, node, steps.plan(offer, source))
     obstacles = tuple(concat(plan.node, ": ", line) for line in plan.findings.obstacles)
     warnings = tuple(concat(plan.node, ": ", line) for line in plan.findings.warnings)
     return replace(plan, findings=Findings(obstacles, warnings))
@@ -112,7 +114,7 @@ async def prepare_standbys(
                 )
                 archives = await call_step(cluster, needs.source, steps.offer_packages(offer, missing))
             await call_step(cluster, plan.node, steps.start(offer, needs.source, plan.fingerprint, archives))
-            await _follow(cluster, plan.node, offer, on_progress)
+            await follow_job(cluster, plan.node, offer, on_progress)
             for image in plan.images:
                 line = msg("preparation.copying_image", "copying the Docker image {name}", name=image)
                 on_progress(concat(plan.node, ": ", line))
@@ -120,7 +122,8 @@ async def prepare_standbys(
                 await call_step(cluster, plan.node, steps.load_image(offer, needs.source, image, archive))
 
 
-async def _follow(cluster: Client, node: str, offer: str, on_progress: ProgressCallback) -> None:
+async def follow_job(cluster: Client, node: str, offer: str, on_progress: ProgressCallback) -> None:
+    """Report the progress of a node's preparation until it ends. Raises :class:`Refused` if it fails."""
     seen, advice = 0, msg("member_workflow.repeat_to_continue", "run the same command again to continue")
     async for _ in Attempts(LIFETIME_SECONDS, _POLL_SECONDS):
         progress = await call_step(cluster, node, steps.watch(offer, seen))
