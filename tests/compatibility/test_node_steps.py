@@ -17,6 +17,7 @@ from hasys.api.schema.node_steps import (
     group_change_steps,
     group_steps,
     job_steps,
+    kit_steps,
     preparation_steps,
     schedule_steps,
     service_steps,
@@ -55,6 +56,7 @@ LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == prepara
 LATER_STEPS |= {
     getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")
 }
+LATER_STEPS |= {kit_steps.repair, kit_steps.read_config_file, kit_steps.install_setup}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"
 PEER = {"name": "", "state": "Connected", "role": "Secondary", "disk": "UpToDate", "behind": 0, "left": None}

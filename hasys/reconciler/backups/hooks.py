@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
+from hasys.reconciler.backups.kit import update_kit
 from hasys.reconciler.components import Components
 from hasys.v1 import objects_pb2 as pb
 
@@ -26,7 +27,7 @@ def _list_backups_of_restore(agent: Components, group: str) -> Iterable[str]:
     return restore.backup, restore.undo_backup
 
 
-METADATA_SOURCES: list[Callable[[Components, str, Path], Awaitable[Sequence[str]]]] = []
+METADATA_SOURCES: list[Callable[[Components, str, Path], Awaitable[Sequence[str]]]] = [update_kit]
 """Update their files in a persistent directory, which a snapshot has as ``METADATA_PATH``, and return warnings."""
 OBSTACLES: list[Callable[[Components, str], str]] = [_explain_unfinished_restore]
 """Return why the group must not be backed up now, or ""."""

@@ -1,0 +1,33 @@
+"""The steps that restore software and settings from the recovery kit of a backup (:mod:`hasys.node.kit`)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
+
+
+@dataclass(frozen=True, slots=True)
+class RepairReport:
+    """What has changed on one node since a backup, outside the group's data."""
+
+    steps: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    config_files: tuple[str, ...] = ()
+    """The ConfigFile resources whose content has changed."""
+    quarantine_entry: str = ""
+
+
+@step("node service repair-software", timeout=LONGEST_TIMEOUT_SECONDS)
+def repair(group: str, snapshot: str, skipped: list[str], dry_run: bool) -> RepairReport:
+    """Bring back the settings and program files that have changed since a backup."""
+
+
+@step("node service read-saved-file", timeout=LONGEST_TIMEOUT_SECONDS)
+def read_config_file(group: str, snapshot: str, name: str) -> str:
+    """Return the encoded layout of one ConfigFile resource as it was at a backup."""
+
+
+@step("node service install-setup", timeout=LONGEST_TIMEOUT_SECONDS)
+def install_setup(group: str, offer: str, source: str, index: str) -> None:
+    """Take over the units of a group and install its jobs and keys, from the offered index of a kit."""

@@ -1,0 +1,121 @@
+"""Find the settings and program files of a group that have changed on this node since a backup.
+
+A kit usually comes from a Standby, whose files can be older than the Active's. A mere difference is therefore no
+reason to replace a file; it must also have been changed after the kit was made.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
+
+from hasys.model.coded_messages import msg
+from hasys.node.kit.layout import KitIndex
+from hasys.node.kit.package_files import PackageFiles, is_changed_after
+from hasys.node.preparation.blueprint import DIRECTORY, FILE, Blueprint, Entry, Package, list_names
+from hasys.node.preparation.entries import Files
+from hasys.node.preparation.file_plan import FilePlan, plan_files
+from hasys.node.preparation.inventory import Inventory, uses_apt
+
+_CREDENTIAL_FACTS = {"names", "secret"}
+"""The comparison's attributes of a readable certificate or key."""
+
+
+@dataclass(slots=True)
+class Damage:
+    """What a restore would change, and what it would leave."""
+
+    files: FilePlan
+    packaged: dict[Package, list[str]] = field(default_factory=dict)
+    """The paths that come back from each package's archive."""
+    warnings: list[str] = field(default_factory=list)
+
+    def describe(self) -> Iterator[str]:
+        plan = self.files
+        if written := [entry.path for entry in plan.written]:
+            yield msg("preparation.restore", "restore {names}", names=list_names(written, 25))
+        if self.packaged:
+            yield msg(
+                "kit.restore_packaged",
+                "restore the changed files of the packages {names} (files: {count})",
+                names=list_names(package.name for package in self.packaged),
+                count=sum(map(len, self.packaged.values())),
+            )
+        yield from FilePlan(adjusted=plan.adjusted, removed=plan.removed).describe()
+
+
+def find_damage(
+    blueprint: Blueprint, index: KitIndex, files: Files, installed: Inventory, shared: Collection[str] = ()
+) -> Damage:
+    """Compare this node with a kit. ``shared`` has the files that other groups use too."""
+    saved = {package.name: package.version for package in blueprint.software.packages}
+    present = {name: installed.packages[name] for name in saved if name in installed.packages}
+    other_versions = {name for name in saved if name not in present or present[name].version != saved[name]}
+    upgraded = [name for name in blueprint.software.wanted if name in other_versions]
+    # A preparation only fills in a file that a package may have generated, and an upgrade may generate it anew.
+    entries = (
+        entry._replace(is_required=True) if entry.type == FILE and entry.content and not upgraded else entry
+        for entry in blueprint.entries
+        if entry.type != FILE or entry.content
+    )
+    plan = plan_files(replace(blueprint, entries=tuple(entries)), files, installed, ())
+    older, kept = list[str](), list[str]()
+
+    def is_damaged(path: str, entry: Entry | None = None) -> bool:
+        if entry is not None and entry.type == DIRECTORY and not os.path.lexists(path):
+            return is_changed_after(path, index.time)
+        real = os.path.realpath(path)
+        facts = {} if files.is_off_limits(real) else files.describe(real).fact
+        if "packaged" in facts and not other_versions.isdisjoint(installed.owners_of(real)):
+            return False
+        if not is_changed_after(path, index.time):
+            older.extend([path] if entry is not None and entry.is_required and path in plan.replaced else [])
+            return False
+        if path in shared or (facts.keys() & _CREDENTIAL_FACTS and entry not in plan.adjusted):
+            kept.append(path)
+            return False
+        return True
+
+    written = [entry for entry in plan.written if is_damaged(plan.locations[entry.path], entry)]
+    adjusted = [entry for entry in plan.adjusted if is_damaged(plan.locations[entry.path], entry)]
+    replaced = sorted({plan.locations[entry.path] for entry in written}.intersection(plan.replaced))
+    removed = list(filter(is_damaged, plan.removed))
+    damage = Damage(FilePlan(written, adjusted, replaced, removed=removed, locations=plan.locations))
+    checker, unrepaired = PackageFiles(installed, files), list[str]()
+    for name, package in present.items():
+        known = set(index.deviations.get(name, ()))
+        if paths := [path for path in checker.find_deviations(package, index.time) if path not in known]:
+            if name not in other_versions and name in index.archives:
+                damage.packaged[package] = paths
+            elif name not in other_versions or any(map(os.path.lexists, paths)):  # dpkg may skip documentation.
+                unrepaired.append(name)
+    damage.warnings += (*plan.obstacles[:5], *_describe_rest(older, kept, upgraded, unrepaired))
+    return damage
+
+
+def _describe_rest(older: list[str], kept: list[str], upgraded: list[str], unrepaired: list[str]) -> Iterator[str]:
+    if older:
+        yield msg(
+            "kit.older_files",
+            "these files differ from the backup but were last changed before it, so they stay: {names}",
+            names=list_names(older, 5),
+        )
+    if kept:
+        yield msg(
+            "kit.kept_files",
+            "these changed files are certificates or keys, or another group uses them, so they stay: {names}",
+            names=list_names(kept, 5),
+        )
+    if upgraded:
+        yield msg(
+            "kit.other_versions",
+            "these packages were upgraded or removed after the backup, and stay so: {names}",
+            names=list_names(upgraded, 5),
+        )
+    if unrepaired:
+        yield msg(
+            "kit.reinstall",
+            "some packages have changed files that the backup cannot restore; run '{command}'",
+            command=" ".join(("apt-get" if uses_apt() else "dnf", "reinstall", *unrepaired)),
+        )
