@@ -39,12 +39,12 @@ class Office(Servers):
         root = self.images.with_checkout(layers)
         self.machines[name] = BareMachine(self.lab, name, host, root, address, "", _NATIVE_DIRECTORIES)
 
-    def pair(self) -> None:
-        """Create a cluster of n1 and n2 that fails over without a witness."""
-        nodes = f"--node n1={ADDRESSES['n1']} --node n2={ADDRESSES['n2']}"
-        result = self.type("n1", f"hasys init --cluster office {nodes} --policy gateway --profile wan", "y\ny")
+    def pair(self, first: str = "n1", second: str = "n2", cluster: str = "office") -> None:
+        """Create a cluster of two servers that fails over without a witness."""
+        nodes = f"--node {first}={ADDRESSES[first]} --node {second}={ADDRESSES[second]}"
+        result = self.type(first, f"hasys init --cluster {cluster} {nodes} --policy gateway --profile wan", "y\ny")
         assert result.status == 0, result.output
-        result = self.type("n2", re.findall(r"hasys join \S{20,}", result.output)[-1], "y")
+        result = self.type(second, re.findall(r"hasys join \S{20,}", result.output)[-1], "y")
         assert result.status == 0, result.output
 
 
