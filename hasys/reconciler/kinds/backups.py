@@ -6,6 +6,7 @@ from functools import partial
 
 from hasys.api.schema.node_steps import backup_steps
 from hasys.reconciler.backups.interfaces import BACKUPS
+from hasys.reconciler.backups.secret_fetcher import SecretFetcher
 from hasys.reconciler.backups.service import BackupService
 from hasys.reconciler.components import Components
 from hasys.reconciler.drills.backups import FIND_SNAPSHOT
@@ -23,4 +24,4 @@ async def wire(agent: Components) -> None:
             backup_steps.open_repository.handled_by(service.open_repository),
         ]
     )
-    agent.start(service)
+    agent.start(service, SecretFetcher(agent.config, agent.cache))
