@@ -113,7 +113,7 @@ EXAMPLES: dict[str, list[str]] = {
     ],
     "run": ["hasys run n2 -- df -h /srv"],
     "data backup": [
-        "hasys data backup shop --repository sftp:backup@192.0.2.50:shop",
+        "hasys data backup shop --repository sftp:vault@192.0.2.50:shop",
         "hasys data backup shop --every 15m --keep 90d",
         "hasys data backup shop",
     ],

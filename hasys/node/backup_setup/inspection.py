@@ -11,6 +11,7 @@ from contextlib import suppress
 from hasys.config import NodeConfig
 from hasys.directories.paths import METADATA_DIR
 from hasys.drill.disk_space import check_space_for_copy
+from hasys.drill.mariadb.advice import advise_binary_logs
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.model.backup_setup import NodeFacts
 from hasys.model.directory_exclusions import Excluded, child_exclusion, parse_exclusions
@@ -24,7 +25,9 @@ _REFLINK_TYPES = ("xfs", "btrfs")
 _LOCAL_TYPES = (*_REFLINK_TYPES, "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "zfs")
 
 
-def inspect(config: NodeConfig, repository: str, programs: list[str], directories: dict[str, list[str]]) -> NodeFacts:
+def inspect(
+    config: NodeConfig, repository: str, programs: list[str], directories: dict[str, list[str]], is_active: bool = False
+) -> NodeFacts:
     real_path = os.path.realpath(repository) if repository.startswith("/") else ""
     return NodeFacts(
         list_missing(programs),
@@ -32,6 +35,7 @@ def inspect(config: NodeConfig, repository: str, programs: list[str], directorie
         real_path,
         is_local_disk=bool(real_path) and any(mount.type in _LOCAL_TYPES for mount in _list_mounts(real_path)[-1:]),
         space_problem=explain_missing_space(directories),
+        advice=tuple(advise_binary_logs(list(directories))) if is_active else (),
     )
 
 

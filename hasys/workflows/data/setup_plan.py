@@ -66,8 +66,10 @@ async def plan_setup(cluster: Client, data: GroupData, settings: Settings, *, ha
         _check_coverage(data, databases)
         programs = [*list_programs(spec.repository), *([PGBACKREST] if databases else ())]
         # A group that has backups already has its clone, which must not be counted twice.
-        request = steps.inspect(spec.repository, programs, {} if data.spec.repository else data.directories)
-        facts = {node: await call_step(cluster, node, request) for node in data.list_reachable_nodes()}
+        directories = {} if data.spec.repository else data.directories
+        for node in data.list_reachable_nodes():
+            request = steps.inspect(spec.repository, programs, directories, node == data.group.status.assignment.node)
+            facts[node] = await call_step(cluster, node, request)
         _check_nodes(data, spec.repository, facts)
     else:
         has_new_retention = (spec.keep, spec.append_only) != (data.spec.keep, data.spec.append_only)

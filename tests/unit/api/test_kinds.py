@@ -110,7 +110,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
     ),
     "ReplicatedDirectory": (
-        "workflows/data/", "cli/commands/protect/backup_offer.py",
+        "workflows/data/", "cli/commands/protect/backup_offer.py", "reconciler/backups/host.py",
         "node/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",

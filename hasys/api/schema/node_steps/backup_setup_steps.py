@@ -13,7 +13,9 @@ from hasys.model.backup_setup import Access, EntryPage, Envelope, HostKey, NodeF
 
 
 @step("node backup-setup inspect")
-def inspect(repository: str, programs: list[str], directories: dict[str, list[str]]) -> NodeFacts:
+def inspect(
+    repository: str, programs: list[str], directories: dict[str, list[str]], is_active: bool = False
+) -> NodeFacts:
     """Change nothing. ``directories`` maps the paths that will be cloned to their exclusions."""
 
 
