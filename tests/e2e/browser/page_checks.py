@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
+from pathlib import Path
 
 from playwright.sync_api import Page
 
 from tests import ROOT
 
+SCREENSHOT_DIR = os.environ.get("HASYS_SCREENSHOTS")
+VIEWPORTS = {1440: 900, 390: 844}
 _NAMESPACES = "|".join(path.stem for path in (ROOT / "web/src/i18n/en").glob("*.json"))
 _RAW_KEY = re.compile(rf"^(?:{_NAMESPACES})\.\w+$|(?<![\w./-])(?:{_NAMESPACES})\.[a-z]+[A-Z_]\w*|\{{\{{\w+\}}\}}")
 _COMMAND = re.compile(r"'[^']*'|`[^`]*`|‘[^’]*’|\b(?:hasys|systemctl|journalctl|apt) [ -~]*")
@@ -86,3 +90,20 @@ def has_raw_key(text: str) -> bool:
 def has_english_sentence(text: str) -> bool:
     """Return whether the text contains three English words in a row that are not part of a command."""
     return bool(_THREE_WORDS.search(_COMMAND.sub("|", text)))
+
+
+def find_faults(page: Page, name: str, language: str) -> Iterator[str]:
+    """Yield the faults of the page at each width. With ``HASYS_SCREENSHOTS``, also save what it shows."""
+    for width, height in reversed(VIEWPORTS.items()):
+        page.set_viewport_size({"width": width, "height": height})
+        if (pixels := horizontal_overflow(page)) > 0:
+            yield f"{name} is {pixels} px too wide at {width} px"
+        for text in visible_texts(page):
+            if has_raw_key(text):
+                yield f"raw key: {text}"
+            elif language == "ko" and has_english_sentence(text):
+                yield f"English: {text}"
+        if SCREENSHOT_DIR:
+            page.screenshot(path=Path(SCREENSHOT_DIR, f"{name}-{language}-{width}.png"), full_page=True)
+    if SCREENSHOT_DIR:
+        Path(SCREENSHOT_DIR, f"{name}-{language}.txt").write_text("\n".join(visible_texts(page)) + "\n", "utf-8")

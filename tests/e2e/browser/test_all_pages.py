@@ -5,10 +5,8 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import BrowserContext, Page, expect
@@ -19,11 +17,10 @@ from tests.e2e.browser.conftest import PORT, UI_TIMEOUT_MS, VIP
 from tests.e2e.browser.demo_manager import run_manager
 from tests.e2e.browser.page_checks import (
     count_requests,
+    find_faults,
     has_english_sentence,
     has_raw_key,
-    horizontal_overflow,
     page_paths,
-    visible_texts,
     wait_until_loaded,
 )
 from tests.proofs import proves
@@ -31,10 +28,8 @@ from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 
-SCREENSHOT_DIR = os.environ.get("HASYS_SCREENSHOTS")
 PARAMETERS = {"cluster": ["demo"], "group": ["shop", "db"], "node": ["n1"]}
 """The values for the parameters in the paths of the pages."""
-VIEWPORTS = {1440: 900, 390: 844}
 STATES = ("healthy", "node-lost", "no-quorum")
 
 
@@ -96,22 +91,6 @@ def _open_tabs(page: Page) -> Iterator[str]:
         yield f"-tab{index + 1}"
 
 
-def _find_faults(page: Page, name: str, language: str) -> Iterator[str]:
-    for width, height in reversed(VIEWPORTS.items()):
-        page.set_viewport_size({"width": width, "height": height})
-        if (pixels := horizontal_overflow(page)) > 0:
-            yield f"{name} is {pixels} px too wide at {width} px"
-        for text in visible_texts(page):
-            if has_raw_key(text):
-                yield f"raw key: {text}"
-            elif language == "ko" and has_english_sentence(text):
-                yield f"English: {text}"
-        if SCREENSHOT_DIR:
-            page.screenshot(path=Path(SCREENSHOT_DIR, f"{name}-{language}-{width}.png"), full_page=True)
-    if SCREENSHOT_DIR:
-        Path(SCREENSHOT_DIR, f"{name}-{language}.txt").write_text("\n".join(visible_texts(page)) + "\n", "utf-8")
-
-
 @proves("F14")
 @pytest.mark.lab
 @pytest.mark.deep
@@ -137,7 +116,7 @@ def test_every_page_fits_the_window_and_is_translated(
             expect(page.locator("[data-level=critical]").filter(has_text=re.compile(banner))).to_be_visible()
         for tab in _open_tabs(page):
             name = f"{state}-{path.strip('/').replace('/', '-') or 'overview'}{tab}"
-            for fault in _find_faults(page, name, language):
+            for fault in find_faults(page, name, language):
                 faults.setdefault(fault, name)
     assert not faults, "\n".join(f"{name}: {fault}" for fault, name in faults.items())
 

@@ -3,131 +3,34 @@
 from __future__ import annotations
 
 import re
-import shutil
 import tarfile
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
-from dataclasses import dataclass
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import expect
 
 from hasys.lab import database
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import until
-from tests.e2e.browser.conftest import UI_TIMEOUT_MS
 from tests.e2e.browser.navigation import visit
 from tests.e2e.browser.recovery import (
     TASK_TIMEOUT_MS,
-    Approve,
-    authorize,
     button,
-    confirm,
-    finish_task,
-    page_text,
     rescue_group,
 )
+from tests.e2e.browser.rights import PASSWORD
+from tests.e2e.browser.user import StartUser, start_user
 from tests.proofs import proves
 from tests.support.databases.restore import backed_up_database
-from tests.support.lab import manager as lab_manager
 from tests.support.lab.environment import PORT, VIP, WEB_SERVER, lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 from tests.support.lab.replicated_directory import directory_workload
 from tests.support.lab.site_operations import all_follow_dr1, start_two_sites
 
+__all__ = ["start_user"]
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
-PASSWORD = "correct horse battery staple"
 OTHER = {"n1": "n2", "n2": "n1"}
 RIGHTS = pytest.mark.parametrize(("ceiling", "language"), [("admin", "en"), ("operator", "ko")])
-
-
-@dataclass
-class User:
-    """The manager's administrator at a browser, who has tasks approved if the ceiling is below ``admin``."""
-
-    page: Page
-    language: str
-    manager: lab_manager.Manager
-    cluster: Cluster
-    ceiling: str
-
-    def text(self, key: str, /, **values: str) -> str:
-        return page_text(self.language, key, **values)
-
-    def log_in(self, path: str) -> None:
-        """Log in with a session that has not confirmed its password yet, and open ``path``."""
-        self.page.goto(f"https://{self.manager.machine.address()}:{lab_manager.PORT}{path}")
-        self.page.locator("input[autocomplete=username]").fill("kim")
-        self.page.locator("input[type=password]").fill(PASSWORD)
-        self.page.keyboard.press("Enter")
-        expect(self.page.locator("input[type=password]")).to_have_count(0)
-
-    def approver(self, node: str) -> Approve | None:
-        def approve(code: str) -> None:
-            machine = self.cluster.machine(node)
-            machine.spawn(*self.cluster.command("approve", code, "--yes"))
-
-        return None if self.ceiling == "admin" else approve
-
-    def row(self, name: str) -> Locator:
-        return self.page.get_by_role("main").get_by_role("listitem", name=name, exact=True)
-
-    def open(self, row: str, key: str) -> Locator:
-        """Click a button in a row, and return the dialog that it opens."""
-        button(self.row(row), self.language, key).click(timeout=TASK_TIMEOUT_MS)
-        return self.page.get_by_role("dialog").first
-
-    def run(self, dialog: Locator, key: str, word: str = "", *, node: str) -> str:
-        """Submit a dialog, and return the text of the task after it has succeeded."""
-        if word:
-            confirm(dialog, self.language, word, key)
-        else:
-            button(dialog, self.language, key).click()
-        return finish_task(self.page, self.language, PASSWORD, self.approver(node))
-
-    def open_action(self, key: str) -> Locator:
-        """Choose an action from the group's menu, and return its dialog."""
-        button(self.page.get_by_role("main"), self.language, "action.more").click()
-        self.page.get_by_role("menuitem", name=self.text(key)).click()
-        return self.page.get_by_role("dialog").first
-
-    def run_action(self, dialog: Locator, key: str, word: str, *, node: str) -> None:
-        """Confirm an action, which is an operation under the ceiling ``admin`` and otherwise a task."""
-        if self.ceiling != "admin":
-            self.run(dialog, key, word, node=node)
-            return
-        confirm(dialog, self.language, word, key)
-        self.wait_for_query(dialog.get_by_text(self.text("action.done"), exact=True), node)
-        button(dialog, self.language, "action.close").last.click()
-
-    def wait_for_query(self, result: Locator, node: str) -> None:
-        authorize(self.page, self.language, result, PASSWORD, self.approver(node))
-
-
-StartUser = Callable[[Cluster, str, str], User]
-
-
-@pytest.fixture
-def start_user(browser: Browser) -> Iterator[StartUser]:
-    """Yield a function that starts a manager with a ceiling, and a browser on the lab's client machine."""
-
-    def start(cluster: Cluster, ceiling: str, language: str) -> User:
-        manager = lab_manager.Manager(cluster, ceiling=ceiling)
-        program = cluster.lab.record.data / "chromium"
-        command = f"ip netns exec {cluster.lab.client.netns} {shutil.which('chromium-headless-shell')}"
-        program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-        program.chmod(0o755)
-        client_browser = cleanup.enter_context(browser.browser_type.launch(executable_path=program))
-        page = client_browser.new_page(
-            ignore_https_errors=True, locale=language, timezone_id="Asia/Seoul", reduced_motion="reduce"
-        )
-        page.set_default_timeout(UI_TIMEOUT_MS)
-        expect.set_options(timeout=UI_TIMEOUT_MS)
-        return User(page, language, manager, cluster, ceiling)
-
-    with ExitStack() as cleanup:
-        yield start
 
 
 @proves("F4")
@@ -278,15 +181,18 @@ def test_partition_is_resolved_and_a_lost_node_is_confirmed_as_off(
 def test_database_is_backed_up_restored_and_rebuilt(start_user: StartUser) -> None:
     with backed_up_database("--full-every", "0s") as db:
         user = start_user(db.cluster, "admin", "en")
-        user.log_in("/clusters/demo/groups/db")
-        user.run(user.open("db-server", "repair.backup"), "repair.backup", node="n1")
+        user.log_in("/clusters/demo/groups/db/backups")
+        button(user.page, "en", "repair.backup").click()
+        user.run(user.page.get_by_role("dialog"), "repair.backup", node="n1")
+        expect(user.page.get_by_role("table")).to_contain_text(user.text("data.type_full"))
         db.sql("insert into t values (1)")
         (target,) = db.sql("select date_trunc('second', now() at time zone 'Asia/Seoul') + '2s'")
         is_past = f"select now() at time zone 'Asia/Seoul' > '{target}'"
         until(lambda: db.sql(is_past) == ["t"], 10, "the target time to pass")
         db.sql("insert into t values (2)")
 
-        dialog = user.open("db-server", "repair.restore")
+        button(user.page, "en", "repair.restore").click()
+        dialog = user.page.get_by_role("dialog").first
         # A browser omits the seconds if they are zero.
         dialog.locator("input[type=datetime-local]").fill(target.replace(" ", "T").removesuffix(":00"))
         button(dialog, "en", "repair.prepare").click()
@@ -296,6 +202,7 @@ def test_database_is_backed_up_restored_and_rebuilt(start_user: StartUser) -> No
         assert db.sql("select n from t") == ["1"]
 
         db.wait_for_standbys(1)
+        visit(user.page, "/clusters/demo/groups/db")
         user.run(user.open("db-server", "repair.rebuild"), "repair.rebuild", "n2", node="n1")
         db.wait_for_standbys(1)
 

@@ -11,21 +11,27 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from aiosmtpd.controller import Controller
 from playwright.sync_api import Browser, Page, expect
 
-from hasys.lab.shell import in_netns, until
+from hasys.lab.shell import until
 from tests.e2e.browser import protecting, recovery
 from tests.e2e.browser import servers as server_flows
 from tests.e2e.browser.page_texts import button, page_text
+from tests.e2e.browser.rights import PASSWORD
 from tests.e2e.manual import browser as ui
+from tests.e2e.manual.manager_setup import (
+    confirm_password_when_asked,
+    log_in_by_link,
+    open_menu,
+    receive_mail,
+    set_up_mail,
+)
 from tests.e2e.manual.servers import ADDRESSES, WAIT_SECONDS, Servers
 from tests.support.manager.notifications.mailbox import Mailbox
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.filterwarnings("ignore:.*deprecated")]
 
-ADDRESS, MANAGER_ADDRESS, MAIL_SERVER = "192.0.2.125", "192.0.2.126", "192.0.2.200"
-PASSWORD = "correct horse battery staple"
+ADDRESS, MANAGER_ADDRESS = "192.0.2.125", "192.0.2.126"
 DATA_DIRECTORIES = ("/var/lib", "/etc/mysql")
 EXISTING_SERVER = """
 sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf && systemctl restart mariadb
@@ -50,11 +56,8 @@ class Client:
 
 @pytest.fixture
 def mailbox(servers: Servers) -> Iterator[Mailbox]:
-    received = Mailbox()
-    server = Controller(received, MAIL_SERVER, 25, server_hostname="mail.example", ready_timeout=30)
-    in_netns(servers.lab.client.netns, server.start)
-    yield received
-    server.stop()
+    with receive_mail(servers) as received:
+        yield received
 
 
 @pytest.fixture
@@ -66,31 +69,6 @@ def browser(servers: Servers, tmp_path: Path) -> Iterator[Browser]:
 
 def boot_server(servers: Servers, name: str) -> None:
     servers.boot(name, software=["mariadb-server"], native_directories=DATA_DIRECTORIES)
-
-
-def log_in_by_link(browser: Browser, link: str, language: str, username: str = "") -> Page:
-    tab = ui.open_tab(browser, link, locale=language)
-    if username:
-        tab.get_by_label(page_text(language, "login.name")).fill(username)
-    tab.get_by_label(page_text(language, "login.repeat")).fill(PASSWORD)
-    tab.get_by_label(page_text(language, "login.newPassword"), exact=True).fill(PASSWORD)
-    button(tab, language, "login.enter").click()
-    expect(tab.get_by_text(page_text(language, "layout.live"), exact=True)).to_be_visible()
-    return tab
-
-
-def confirm_password_when_asked(tab: Page, language: str) -> None:
-    prompt = tab.get_by_role("dialog", name=page_text(language, "confirm.title"))
-
-    def answer() -> None:
-        prompt.get_by_label(page_text(language, "login.password"), exact=True).fill(PASSWORD)
-        button(prompt, language, "confirm.confirm").click()
-
-    tab.add_locator_handler(prompt, answer)
-
-
-def open_menu(tab: Page, language: str, key: str) -> None:
-    tab.get_by_role("navigation").get_by_role("link", name=page_text(language, key)).first.click()
 
 
 def add_viewer(tab: Page, language: str, group: str) -> str:
@@ -111,18 +89,6 @@ def add_viewer(tab: Page, language: str, group: str) -> str:
     button(dialog, language, "roles.grant").click()
     expect(dialog).to_have_count(0)
     return link
-
-
-def set_up_mail(tab: Page, language: str) -> None:
-    open_menu(tab, language, "menu.notifications")
-    button(tab, language, "notifications.setUpMail").click()
-    dialog = tab.get_by_role("dialog")
-    dialog.get_by_label(page_text(language, "notifications.recipients")).first.fill("kim@example.com")
-    dialog.get_by_label(page_text(language, "notifications.smtpServer")).fill(f"{MAIL_SERVER}:25")
-    dialog.get_by_role("combobox", name=page_text(language, "notifications.security")).click()
-    tab.get_by_role("option", name=page_text(language, "notifications.security_none")).click()
-    button(dialog, language, "notifications.save").click()
-    expect(dialog).to_have_count(0)
 
 
 def protect_manager(tab: Page, language: str) -> None:
