@@ -1,7 +1,6 @@
 import type { DatabaseReplicaView, DatabaseView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
-import { DatabaseBackups } from './DatabaseBackups'
 import { Health } from './Health'
 import classes from './MonitorList.module.css'
 import { Panel } from './Panel'
@@ -67,7 +66,6 @@ function Replica({ replica }: { replica: DatabaseReplicaView }) {
         <Archiver replica={replica} />
         <Configuration replica={replica} />
         <Slots replica={replica} />
-        <DatabaseBackups status={details?.backup} />
         {details?.restore && (
           <div className="small warn">
             {t(`database.restore${details.restore.state}`, { label: details.restore.backup })}

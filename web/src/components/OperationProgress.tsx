@@ -6,7 +6,7 @@ import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { rpc } from '../api/client'
 import { Operations } from '../generated/hasys/v1/api_pb'
-import type { Event } from '../generated/hasys/v1/objects_pb'
+import type { DrillReport, Event } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
 import { type Action, getActionSubject } from '../state/actions'
 import type { Cluster } from '../state/snapshot'
@@ -22,6 +22,8 @@ interface OperationProgressProps {
   operation: string
   /** The name of the last event before the operation. */
   afterEvent: string
+  /** For a drill with a chosen time, backup or duration: the group's last report of that kind. */
+  inspection?: DrillReport
   onClose: () => void
 }
 
@@ -31,6 +33,7 @@ export function OperationProgress({
   action,
   operation,
   afterEvent,
+  inspection,
   onClose,
 }: OperationProgressProps) {
   const { t, time, duration } = useI18n()
@@ -46,9 +49,9 @@ export function OperationProgress({
   const succeeded = status?.state === 'Succeeded' || planned
   const name = getActionSubject(action)
   const view = cluster.groups.get(name)?.view
-  const [previousDrillStart] = useState(view?.drill?.began)
-  const drill =
-    action.name === 'drill' && isNewDrill(view?.drill?.began, previousDrillStart) ? view?.drill : undefined
+  const report = inspection ?? view?.drill
+  const [previousDrillStart] = useState(report?.began)
+  const drill = action.name === 'drill' && isNewDrill(report?.began, previousDrillStart) ? report : undefined
   const ResultIcon = succeeded ? IconCircleCheck : IconAlertOctagon
   const getStatusText = () => {
     if (planned) return t('scheduled.moveAny', { time: time(operationQuery.data?.spec?.at) })
@@ -94,6 +97,7 @@ export function OperationProgress({
         </div>
       </div>
       {action.name === 'drill' && !finished && <p className="quiet">{t('drill.durationHint')}</p>}
+      {finished && drill?.trouble && !drill.steps.length && <p className="warn">{drill.trouble}</p>}
       {finished && drill && <DrillSteps report={drill} />}
       <ProgressEvents
         events={cluster.events.filter((event) => isLater(event, afterEvent) && isAbout(event, action))}

@@ -161,6 +161,7 @@ function syncRestartSpec(manifest: Manifest, items: readonly Manifest[]): Manife
 }
 
 function getHiddenFields({ kind, spec }: Manifest): string[] {
+  if (kind === 'Group') return ['backup'] // A repository needs secrets on the nodes, so it has its own page.
   if (kind === 'Fencing' && spec.levels?.length) return SINGLE_DEVICE_FIELDS
   return kind === 'Monitor' && spec.action !== 'Restart' ? ['restart'] : []
 }

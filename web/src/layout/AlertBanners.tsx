@@ -5,8 +5,9 @@ import { useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
 import type { Alert } from '../state/alerts'
+import { useDismissals } from '../state/dismissals'
 import { useSnapshot } from '../state/liveStore'
-import { clusterPath, groupPath, recoveryPath } from '../state/url'
+import { clusterPath, groupBackupsPath, groupPath, recoveryPath } from '../state/url'
 import {
   describeCauses,
   describeNextStep,
@@ -15,7 +16,6 @@ import {
   isClusterAlert,
 } from './alertText'
 import classes from './Banners.module.css'
-import { useDismissedFailovers } from './useAlerts'
 
 const MAX_ALERTS = 3
 const MAX_CAUSES = 3
@@ -37,6 +37,8 @@ export function AlertBanners({ alerts, pageClusterId }: { alerts: Alert[]; pageC
     alert.kind === 'failover' && path !== '/' && now - getLastFailoverTime(alert) > FAILOVER_EVERYWHERE_MS
   const relevant = alerts
     .filter((alert) => !isOutdated(alert))
+    // The page of a group's backups explains their problems itself.
+    .filter((alert) => !(isAboutBackups(alert) && alert.rows.length === 1 && getTargetPath(alert) === path))
     .filter(
       ({ level, cluster }) =>
         level === 'critical' || !pageClusterId || pageClusterId === encodeURIComponent(cluster.id),
@@ -62,10 +64,14 @@ export function AlertBanners({ alerts, pageClusterId }: { alerts: Alert[]; pageC
   )
 }
 
+const isAboutBackups = ({ kind }: Alert) => kind === 'massChange' || kind === 'backup'
+
 /** Return the path of the page that has the details of an alert and the actions that resolve it. */
 function getTargetPath(alert: Alert): string {
   const { kind, cluster, rows } = alert
   if (kind === 'failover') return '/moves'
+  if (isAboutBackups(alert))
+    return rows[0] && rows.length === 1 ? groupBackupsPath(cluster.id, rows[0].name) : '/backups'
   if (kind === 'quorum' || kind === 'sites') return recoveryPath(cluster.id)
   return rows[0] && !isClusterAlert(alert) ? groupPath(cluster.id, rows[0].name) : clusterPath(cluster.id)
 }
@@ -75,7 +81,7 @@ function AlertBanner({ alert }: { alert: Alert }) {
   const { t, time } = i18n
   const [path] = useLocation()
   const snapshot = useSnapshot()
-  const [, setDismissed] = useDismissedFailovers()
+  const [, setDismissed] = useDismissals()
   const [showsAllCauses, setShowsAllCauses] = useState(false)
   const { kind, level, cluster, rows, acknowledged } = alert
   const { health, Icon, link } = LEVELS[level]
@@ -117,7 +123,7 @@ function AlertBanner({ alert }: { alert: Alert }) {
           )}
           {target !== path && !isExplained && (
             <Link href={target} className={classes.action}>
-              {t(`alert.${kind === 'unreachable' ? 'inspect' : link}`)}
+              {t(isAboutBackups(alert) ? 'data.open' : `alert.${kind === 'unreachable' ? 'inspect' : link}`)}
             </Link>
           )}
           {causes.length > MAX_CAUSES && !showsAllCauses && (

@@ -1,6 +1,7 @@
 // The sentences of an alert: what has happened, why, and what to do next.
 import type { useI18n } from '../i18n/format'
 import { type Alert, getActiveNodes, getFailoverTime, getLostNodes } from '../state/alerts'
+import { getBackupProblems } from '../state/backups'
 import type { GroupRow } from '../state/health'
 
 type I18n = Pick<ReturnType<typeof useI18n>, 't' | 'time' | 'ago' | 'translateLabel'>
@@ -53,6 +54,8 @@ function describeProblem(alert: Alert, now: number, { t, ago }: I18n): string {
 function getGroupCause({ kind }: Alert, { view, details }: GroupRow, i18n: I18n): string {
   if (kind === 'split') return i18n.t('alert.splitCause', { names: getActiveNodes(view).join(', ') })
   if (kind === 'failover') return details.lastFailover?.cause ?? ''
+  if (kind === 'massChange') return i18n.t('alert.massChangeCause')
+  if (kind === 'backup') return getBackupProblems(view)[0] ?? i18n.t('data.overdue')
   if (kind === 'alone') return view.alone || view.reason || i18n.t('failover.alone')
   return view.reason || i18n.translateLabel(view.phase)
 }

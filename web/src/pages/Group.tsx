@@ -2,6 +2,7 @@ import { Link } from 'wouter'
 import { AcknowledgeButton } from '../components/AcknowledgeButton'
 import { ActionMenu } from '../components/ActionMenu'
 import { AdoptionPanel } from '../components/AdoptionPanel'
+import { BackupSummary } from '../components/BackupSummary'
 import { DatabasePanel } from '../components/DatabasePanel'
 import { DifferencesPanel } from '../components/DifferencesPanel'
 import { DrillPanel } from '../components/DrillPanel'
@@ -10,6 +11,7 @@ import { FarmInstances } from '../components/FarmInstances'
 import { Health } from '../components/Health'
 import { HistoryLinks } from '../components/history/HistoryLinks'
 import { MetricCharts } from '../components/history/MetricCharts'
+import { KeptSandbox } from '../components/KeptSandbox'
 import { MonitorList } from '../components/MonitorList'
 import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
@@ -40,7 +42,7 @@ import { insertByTime, useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
 import { needsRecovery } from '../state/recovery'
 import { type Cluster, isUnreachable } from '../state/snapshot'
-import { addPartsPath, flowPath, groupSettingsPath } from '../state/url'
+import { addPartsPath, flowPath, groupSettingsPath, NEW_GROUP } from '../state/url'
 
 export default function GroupPage({ cluster: id, group: name }: { cluster: string; group: string }) {
   const snapshot = useSnapshot()
@@ -74,6 +76,8 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
     cluster.events.filter((event) => isAbout(event, view.name)),
     stored?.events,
   )
+  const isNew = history.state === NEW_GROUP.state
+  const backups = <BackupSummary cluster={cluster.id} view={view} />
   return (
     <div className={`stack ${unreachable ? 'stale' : ''}`}>
       <PageHeader
@@ -119,6 +123,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {!isWithOtherManager(view) && (
         <StatusSummary clusterId={cluster.id} details={details} view={view} unreachable={unreachable} />
       )}
+      {isNew && backups}
       <GroupPicture
         cluster={cluster}
         details={details}
@@ -137,6 +142,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {view.resources.map(
         ({ name, database }) => database && <DatabasePanel key={name} name={name} database={database} />,
       )}
+      {!isNew && backups}
       <RepairPanel cluster={cluster} view={view} />
       <Panel
         title={t('group.flow')}
@@ -187,6 +193,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {!unreachable && cluster.view?.quorum && (
         <DrillPanel cluster={cluster} view={view} permissions={permissions} />
       )}
+      <KeptSandbox cluster={cluster} view={view} />
       {view.adoption && !isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
       <RecentOperations cluster={cluster} group={view.name} unreachable={unreachable} />
       <Panel title={t('group.events')} aside={<HistoryLinks groupKey={`${cluster.id}/${view.name}`} />} flush>

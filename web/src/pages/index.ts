@@ -1,4 +1,5 @@
 // The routes of all pages that require a login, with their menu entries. See web/README.md.
+import IconArchive from '@tabler/icons-react/icons/IconArchive'
 import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
 import IconBell from '@tabler/icons-react/icons/IconBell'
 import IconCalendarStats from '@tabler/icons-react/icons/IconCalendarStats'
@@ -120,6 +121,23 @@ export const PAGES: PageRoute[] = [
     page: lazyPage(() => import('./NewService')),
     menu: 'new',
     icon: IconCirclePlus,
+  },
+  {
+    path: '/backups',
+    help: 'dataBackups',
+    page: lazyPage(() => import('./Backups')),
+    menu: 'backups',
+    icon: IconArchive,
+  },
+  {
+    path: '/clusters/:cluster/groups/:group/backups',
+    help: 'dataBackups',
+    page: lazyPage(() => import('./backups/GroupBackups')),
+  },
+  {
+    path: '/clusters/:cluster/restore',
+    help: 'dataRestore',
+    page: lazyPage(() => import('./backups/RepositoryRestore')),
   },
   {
     path: '/tasks',

@@ -136,11 +136,16 @@ function getDrillActions(
   otherNodes: readonly string[],
 ): Action[] {
   const choices = otherNodes.filter((node) => nodes[node] === 'Standby')
-  const command = ['hasys', 'drill', group]
-  const spec = { type: Type.Run, command, timeout: { seconds: DRILL_TIMEOUT_SECONDS } }
+  const spec = getDrillSpec(group)
   return choices.length && !instances.length
     ? [{ name: 'drill', targetGroup: group, spec, field: 'node', choices }]
     : []
+}
+
+/** Return the operation that runs a drill. An operator may use only the options and the order that the step accepts. */
+export function getDrillSpec(group: string, options: readonly string[] = []) {
+  const command = ['hasys', 'drill', group, ...options]
+  return { type: Type.Run, command, timeout: { seconds: DRILL_TIMEOUT_SECONDS } }
 }
 
 /** Return the name of the group or node that an action affects. */

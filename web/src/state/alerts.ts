@@ -1,6 +1,7 @@
 // Pure functions that reduce the snapshot to the few alerts that the banner, the tab and the sound report.
 import { timestampMs } from '@bufbuild/protobuf/wkt'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
+import { findMassChange, getBackupProblems, isOverdue } from './backups'
 import { type GroupRow, getGroupRowsByCluster } from './health'
 import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './snapshot'
 
@@ -12,12 +13,14 @@ const KINDS = {
   sites: { level: 'critical', delay: 0 },
   split: { level: 'critical', delay: 0 },
   quorum: { level: 'critical', delay: 2000 },
+  massChange: { level: 'critical', delay: 0 },
   down: { level: 'critical', delay: 2000 },
   unreachable: { level: 'critical', delay: 2000 },
   moving: { level: 'warning', delay: 30_000 },
   degraded: { level: 'warning', delay: 5000 },
   alone: { level: 'warning', delay: 5000 },
   nodes: { level: 'warning', delay: 5000 },
+  backup: { level: 'warning', delay: 5000 },
   failover: { level: 'notice', delay: 0 },
 } as const
 export type AlertKind = keyof typeof KINDS
@@ -64,7 +67,12 @@ function hasLostRedundancy(cluster: Cluster, { condition, view }: GroupRow): boo
   return Object.keys({ ...view.nodes, ...view.hindered }).length > 1
 }
 
-function getClusterAlerts(cluster: Cluster, rows: GroupRow[], failoversAfter: number): Alert[] {
+function getClusterAlerts(
+  cluster: Cluster,
+  rows: GroupRow[],
+  failoversAfter: number,
+  dismissed: Readonly<Record<string, number>>,
+): Alert[] {
   const alerts: Alert[] = []
   const add = (kind: AlertKind, affected: GroupRow[] = []) => {
     const acknowledged = affected.length > 0 && affected.every((row) => row.acknowledged)
@@ -74,8 +82,8 @@ function getClusterAlerts(cluster: Cluster, rows: GroupRow[], failoversAfter: nu
       level: KINDS[kind].level,
       cluster,
       rows: affected,
-      // Two Actives can lose data, which the acknowledgement of an earlier problem does not cover.
-      acknowledged: acknowledged && kind !== 'split' && kind !== 'failover',
+      // The acknowledgement of an earlier problem does not cover a danger to the data.
+      acknowledged: acknowledged && !['split', 'failover', 'massChange', 'backup'].includes(kind),
     })
   }
   const addGroups = (kind: AlertKind, isAffected: (row: GroupRow) => boolean) => {
@@ -86,6 +94,7 @@ function getClusterAlerts(cluster: Cluster, rows: GroupRow[], failoversAfter: nu
   if (isUnreachable(cluster) || isAccessDenied(cluster) || !cluster.view) return alerts
   if (cluster.view.rival) add('sites')
   addGroups('split', ({ view }) => !!view.heldBy && view.mode !== 'Farm' && getActiveNodes(view).length > 1)
+  addGroups('massChange', (row) => findMassChange(row.view, dismissed[row.key]) !== undefined)
   if (!cluster.view.quorum) {
     const expectedToRun = rows.filter((row) => row.condition !== 'stopped')
     add('quorum', expectedToRun)
@@ -99,11 +108,12 @@ function getClusterAlerts(cluster: Cluster, rows: GroupRow[], failoversAfter: nu
   const isNeeded = (node: string) =>
     rows.some(({ view }) => !view.stopped && !view.redundant && (node in view.nodes || node in view.hindered))
   if (getLostNodes(cluster).some((node) => !isNeeded(node))) add('nodes')
+  addGroups('backup', ({ view }) => isOverdue(view) || getBackupProblems(view).length > 0)
   addGroups('failover', (row) => row.condition !== 'stopped' && getFailoverTime(row) > failoversAfter)
   return alerts
 }
 
-/** Return the alerts of all clusters, worst first. `dismissed` holds the last dismissed failover by cluster. */
+/** Return the alerts of all clusters, worst first. `dismissed` comes from `useDismissals`. */
 export function getAlerts(snapshot: Snapshot, dismissed: Readonly<Record<string, number>> = {}): Alert[] {
   const rowsByCluster = getGroupRowsByCluster(snapshot)
   const getRank = (alert: Alert) =>
@@ -114,6 +124,7 @@ export function getAlerts(snapshot: Snapshot, dismissed: Readonly<Record<string,
         cluster,
         rowsByCluster.get(cluster.id) ?? [],
         Math.max(snapshot.time - FAILOVER_SHOWN_MS, dismissed[cluster.id] ?? 0),
+        dismissed,
       ),
     )
     .sort((a, b) => getRank(a) - getRank(b) || a.cluster.name.localeCompare(b.cluster.name))

@@ -20,6 +20,8 @@ export interface TaskSpec {
   input?: string
   /** Files for the command's private working directory, by name. */
   files?: Record<string, Uint8Array>
+  /** The content for `passphrase-file` and `secret-file` of a data command. It is neither stored nor shown. */
+  secrets?: Record<string, string>
 }
 
 export interface TaskRunner {
@@ -88,12 +90,20 @@ export function applyAsTask(
 }
 
 /** Submit a task without showing it, for a page that presents its approval and its progress itself. */
-export async function submitTask(cluster: string, { node, ...spec }: TaskSpec): Promise<Task> {
+export async function submitTask(cluster: string, { node, secrets = {}, ...spec }: TaskSpec): Promise<Task> {
   // The role is read again, because a cached one may be missing or outdated.
   const role = (await rpc(Status.method.get, { noWait: true }, cluster)).cluster?.role
+  const encoded = Object.entries(secrets).map(
+    ([name, text]) => [name, new TextEncoder().encode(text)] as const,
+  )
   const request = {
     node,
-    spec: { ...spec, title: spec.title.slice(0, 200), language: getPreferredLanguage() },
+    spec: {
+      ...spec,
+      secrets: Object.fromEntries(encoded),
+      title: spec.title.slice(0, 200),
+      language: getPreferredLanguage(),
+    },
     awaitApproval: role !== 'Administrator',
     requestId: crypto.getRandomValues(new Uint32Array(4)).join('-'),
   }
@@ -142,4 +152,16 @@ export async function readTaskFile(cluster: string, task: Task, name: string): P
     offset += BigInt(content.length)
   }
   return new Blob(parts)
+}
+
+/** Read the whole output of a task that has ended. The task itself holds only the end of a long one. */
+export async function readTaskOutput(cluster: string, { node, id }: Task): Promise<string> {
+  const parts: Uint8Array<ArrayBuffer>[] = []
+  let offset = 0n
+  do {
+    const { content } = await rpc(Tasks.method.readFile, { node, id, name: '/dev/stdout', offset }, cluster)
+    parts.push(content as Uint8Array<ArrayBuffer>)
+    offset += BigInt(content.length)
+  } while (parts.at(-1)?.length)
+  return new Blob(parts).text()
 }

@@ -36,6 +36,10 @@ export const groupSettingsPath = (cluster: string, group: string) => `${groupPat
 /** Return the path of the form that adds parts to a group. `values` fills in its fields `unit`, `path` and `skip`. */
 export const addPartsPath = (cluster: string, group: string, values: Record<string, string> = {}) =>
   `${groupSettingsPath(cluster, group)}?${new URLSearchParams({ tab: 'parts', ...values })}`
+export const groupBackupsPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/backups`
+export const repositoryRestorePath = (cluster: string) => `${clusterPath(cluster)}/restore`
+/** The option of `navigate` with which the page of a new group begins with the offer of backups. */
+export const NEW_GROUP = { state: 'newGroup' }
 export const flowPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/flow`
 
 /**

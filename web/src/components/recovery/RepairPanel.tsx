@@ -4,7 +4,6 @@ import { usePermissions } from '../../state/permissions'
 import { getRebuildNodes, getReplicas, getRespondingNodes, isReplicated } from '../../state/recovery'
 import { type Cluster, isUnreachable } from '../../state/snapshot'
 import { Panel } from '../Panel'
-import { BackupButtons } from './BackupButtons'
 import { QuarantineRows } from './Quarantine'
 import classes from './Recovery.module.css'
 import {
@@ -15,7 +14,7 @@ import {
   VerifyVolumeButton,
 } from './RepairButtons'
 
-/** Offer the repairs, the backups and the quarantine of a group's replicated data. */
+/** Offer the repairs and the quarantine of a group's replicated data. */
 export function RepairPanel({ cluster, view }: { cluster: Cluster; view: GroupView }) {
   const { t } = useI18n()
   const { operate } = usePermissions(cluster.id, view.name)
@@ -58,7 +57,6 @@ function ResourceRow(props: ResourceProps) {
           <VerifyVolumeButton {...props} />
         )}
         <RepairButtons {...props} />
-        <BackupButtons {...props} />
       </div>
     </li>
   )

@@ -2,7 +2,8 @@ import { Alert, Button, type ButtonProps, Checkbox, Code, Modal, Radio, TextInpu
 import { useMutation } from '@tanstack/react-query'
 import { type ReactNode, useState } from 'react'
 import { useI18n } from '../../i18n/format'
-import { type Task, useTasks } from '../../state/tasks'
+import { useShownTask } from '../../state/shownTask'
+import { type Task, type TaskSpec, useTasks } from '../../state/tasks'
 import classes from './Recovery.module.css'
 import { reportFailure } from './reportFailure'
 
@@ -14,6 +15,9 @@ interface TaskButtonProps {
   node: string
   /** The arguments of the hasys command. */
   command: string[]
+  secrets?: TaskSpec['secrets']
+  /** Keeps the form open until the task succeeds, so that a failure does not lose its values. */
+  closesOnSuccess?: boolean
   /** A command that changes nothing. It must succeed, and its output is shown, before the user can confirm. */
   check?: { label: string; command: string[] }
   /** Statements that the user must tick. */
@@ -30,7 +34,6 @@ interface TaskButtonProps {
 
 /** Render a button whose dialog explains a command, asks for confirmation and runs the command as a task. */
 export function TaskButton(props: TaskButtonProps) {
-  const { t } = useI18n()
   const [open, setOpen] = useState(false)
   return (
     <>
@@ -38,32 +41,50 @@ export function TaskButton(props: TaskButtonProps) {
         {props.label}
       </Button>
       {open && (
-        <Modal
-          opened
-          onClose={() => setOpen(false)}
-          title={props.title}
-          size="lg"
-          closeButtonProps={{ 'aria-label': t('action.close') }}
-          closeOnClickOutside={false}
-          classNames={{ title: classes.title }}
-        >
+        <FormDialog title={props.title} onClose={() => setOpen(false)}>
           <TaskForm {...props} onClose={() => setOpen(false)} />
-        </Modal>
+        </FormDialog>
       )}
     </>
   )
 }
 
-function TaskForm(props: TaskButtonProps & { onClose: () => void }) {
-  const { label, title, node, command, check, statements = [], confirmationText, onClose } = props
+/** Render the frame of a form, which a stray click must not close. */
+export function FormDialog(props: { title: string; onClose: () => void; children: ReactNode }) {
+  const { t } = useI18n()
+  // Escape reaches every open dialog, but must close only the task's dialog above this one.
+  const isCovered = useShownTask() !== undefined
+  return (
+    <Modal
+      {...props}
+      opened
+      size="lg"
+      closeButtonProps={{ 'aria-label': t('action.close') }}
+      closeOnClickOutside={false}
+      closeOnEscape={!isCovered}
+      classNames={{ title: classes.title }}
+    />
+  )
+}
+
+/** Render the form of a `TaskButton`, for a page that opens it in another way. */
+export function TaskForm(props: TaskButtonProps & { onClose: () => void }) {
+  const { label, title, node, command, secrets, check, statements = [], confirmationText, onClose } = props
   const { t } = useI18n()
   const tasks = useTasks(props.cluster)
   const [ticked, setTicked] = useState<string[]>([])
   const [confirmation, setConfirmation] = useState('')
-  const checkKey = JSON.stringify([node, check?.command])
+  const checkKey = JSON.stringify([node, check?.command, secrets])
   const checkMutation = useMutation({
     mutationFn: (_key: string) =>
-      tasks.query({ node, title: `${title}: ${check?.label}`, arguments: check?.command ?? [] }),
+      tasks.query({ node, secrets, title: `${title}: ${check?.label}`, arguments: check?.command ?? [] }),
+    gcTime: 0,
+  })
+  const run = useMutation({
+    mutationFn: () => tasks.run({ node, secrets, title, arguments: command }),
+    onSuccess: (task) => props.onEnded?.(task),
+    onError: reportFailure,
+    gcTime: 0,
   })
   // A result applies only to the values with which the check ran.
   const result =
@@ -79,8 +100,8 @@ function TaskForm(props: TaskButtonProps & { onClose: () => void }) {
       onSubmit={(event) => {
         event.preventDefault()
         if (!isConfirmed) return
-        onClose()
-        tasks.run({ node, title, arguments: command }).then(props.onEnded, reportFailure)
+        run.mutate(undefined, { onSuccess: (task) => task.state === 'Succeeded' && onClose() })
+        if (!props.closesOnSuccess) onClose()
       }}
     >
       {props.children}
@@ -116,7 +137,13 @@ function TaskForm(props: TaskButtonProps & { onClose: () => void }) {
           {t('action.no')}
         </Button>
         {isChecked ? (
-          <Button key="run" type="submit" color={confirmationText && 'red'} disabled={!isConfirmed}>
+          <Button
+            key="run"
+            type="submit"
+            color={confirmationText && 'red'}
+            loading={run.isPending}
+            disabled={!isConfirmed}
+          >
             {label}
           </Button>
         ) : (

@@ -1,6 +1,7 @@
 import { Button } from '@mantine/core'
 import { Link } from 'wouter'
 import { ActionMenu } from '../../components/ActionMenu'
+import { BackupSummary } from '../../components/BackupSummary'
 import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
@@ -46,6 +47,7 @@ function CreatedGroup({ cluster, name }: { cluster: Cluster; name: string }) {
             {t('new.viewGroup')}
           </Button>
         </div>
+        {view && <BackupSummary cluster={cluster.id} view={view} />}
       </div>
     </Panel>
   )

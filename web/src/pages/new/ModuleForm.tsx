@@ -9,7 +9,7 @@ import { NameFields, useGroupNames } from '../../form/NameFields'
 import { type Module, Modules } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
-import { groupPath } from '../../state/url'
+import { groupPath, NEW_GROUP } from '../../state/url'
 import {
   type Answers,
   GroupedQuestions,
@@ -136,7 +136,7 @@ function Installation({ cluster, module, upload }: InstallationProps) {
         isComplete={source !== '' && names.isValid && (!upload.module || upload.isTrusted)}
         buildTask={buildTask}
         action={t('new.install')}
-        onDone={() => navigate(groupPath(cluster.id, names.name))}
+        onDone={() => navigate(groupPath(cluster.id, names.name), NEW_GROUP)}
       />
     </>
   )

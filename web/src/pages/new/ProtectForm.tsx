@@ -10,7 +10,7 @@ import { useI18n } from '../../i18n/format'
 import { usePermissions } from '../../state/permissions'
 import type { Cluster } from '../../state/snapshot'
 import { useTasks } from '../../state/tasks'
-import { groupPath } from '../../state/url'
+import { groupPath, NEW_GROUP } from '../../state/url'
 import {
   type Answers,
   getActiveQuestions,
@@ -266,7 +266,7 @@ function Protection({ cluster, source, choice }: { cluster: Cluster; source: str
         })}
         action={t('protect.start')}
         onProposal={handleProposal}
-        onDone={() => navigate(groupPath(cluster.id, names.name))}
+        onDone={() => navigate(groupPath(cluster.id, names.name), NEW_GROUP)}
       />
     </>
   )

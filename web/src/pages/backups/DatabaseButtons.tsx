@@ -1,14 +1,14 @@
 import { Alert, Checkbox, Radio, TextInput } from '@mantine/core'
 import { useState } from 'react'
+import classes from '../../components/recovery/Recovery.module.css'
+import type { ResourceProps } from '../../components/recovery/RepairButtons'
+import { TaskButton } from '../../components/recovery/TaskButton'
 import { useI18n } from '../../i18n/format'
 import { chooseCommandNode } from '../../state/recovery'
 import { parseLocalTime, useTimeZone } from '../../state/timeZone'
-import classes from './Recovery.module.css'
-import type { ResourceProps } from './RepairButtons'
-import { TaskButton } from './TaskButton'
 
 /** Render the buttons that back up and restore a PostgreSQL database, if it has a backup repository. */
-export function BackupButtons(props: ResourceProps) {
+export function DatabaseButtons(props: ResourceProps) {
   const replicas = props.resource.database?.replicas ?? []
   const restore = replicas.find((replica) => replica.details?.restore)
   if (!restore && !replicas.some((replica) => replica.details?.backup)) return null
