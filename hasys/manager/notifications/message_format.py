@@ -36,6 +36,10 @@ MAX_NAME_LENGTH = 40
 """The limit for a display name, which must leave room for the news in a subject."""
 MAX_INCIDENTS, MAX_EVENTS, MAX_DETAILS = 20, 30, 3
 """The limits for one message. The web interface shows all incidents and events."""
+_BACKUP_REASON_PREFIXES = (
+    "Backup", "DataRestored", "DatabaseRestored", "GroupBackup", "MassChange", "RestoreAbandoned", "RestoreFailed",
+)  # fmt: skip
+"""A message about such an event links to the page of the group's backups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +257,8 @@ class MessageFormatter:
         if not page or incident is None:
             return page
         group_path = f"/groups/{quote(incident.group, safe='')}" if incident.group else ""
+        if group_path and incident.events and headline_event(incident).reason.startswith(_BACKUP_REASON_PREFIXES):
+            group_path += "/backups"
         return f"{page}/clusters/{quote(incident.cluster, safe='')}{group_path}"
 
 

@@ -97,3 +97,9 @@ def test_every_event_has_message_and_warnings_have_advice(language: str) -> None
         if entry.severity != Severity.NORMAL and not advice_for(sample):
             without_advice.append(reason)
     assert without_advice == ["OathEnded", "OathAdopted", "ForeignPrimary", "CommitsDropped"]
+
+
+@pytest.mark.parametrize("reason", ["BackupFailed", "GroupBackupFailed", "GroupBackupOverdue", "MassChangeDetected"])
+def test_message_about_backups_links_to_their_page(reason: str) -> None:
+    message = _format_message(incident(event(reason, NOON, cause="n1")))
+    assert message.text.splitlines()[-1] == f"{MANAGER_URL}/clusters/c1/groups/web/backups"
