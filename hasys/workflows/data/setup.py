@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.group_backups import NO_REPOSITORY
 from hasys.api.schema.node_steps import backup_setup_steps as steps
 from hasys.api.schema.node_steps import backup_steps
 from hasys.api.schema.protobuf_time_conversion import format_duration
@@ -50,7 +51,7 @@ async def turn_off(cluster: Client, data: GroupData) -> None:
         if database.spec.HasField("backup"):
             await turn_off_backups(cluster, name)
     if data.spec.repository:
-        await _apply(cluster, data.name, pb.GroupBackup())
+        await _apply(cluster, data.name, pb.GroupBackup(repository=NO_REPOSITORY))
 
 
 def list_setup_commands(data: GroupData) -> Iterator[str]:
