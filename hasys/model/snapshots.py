@@ -14,7 +14,7 @@ METADATA_PATH = "/run/hasys-backup"
 """The directory of a snapshot that holds everything except the group's data."""
 SCHEDULED, REQUESTED, UNDO = "scheduled", "requested", "undo"
 """The reasons for a snapshot. The last one preserves the state before a restore."""
-INTACT_LABEL = "intact"
+INTACT_LABEL, EXCLUDE_LABEL = "intact", "exclude:"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +52,10 @@ class Snapshot:
     def last_intact(self) -> str:
         """With a mass change, the ID of the last snapshot before it. A gradual change spans several snapshots."""
         return self.labels.get(INTACT_LABEL, self.previous)
+
+    def exclusions(self, directory: str) -> list[str]:
+        """Return the directory's ``exclude`` at that time. The snapshot says nothing about the files that match."""
+        return self.labels.get(EXCLUDE_LABEL + directory, "").splitlines()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,11 +18,12 @@ from hasys.backup.errors import RepositoryDamaged, RepositoryLocked
 from hasys.backup.jobs import Summary, SurveyJob, View
 from hasys.backup.repository import open_repository, run_helper
 from hasys.backup.retention import find_latest
+from hasys.directories.clone.location import BACKUP_SUBDIR
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.snapshots import INTACT_LABEL, METADATA_PATH, SCHEDULED, UNDO, Snapshot
+from hasys.model.snapshots import EXCLUDE_LABEL, INTACT_LABEL, METADATA_PATH, SCHEDULED, UNDO, Snapshot
 from hasys.reconciler.backups import hooks
 from hasys.reconciler.backups.interfaces import BackupRequest, Duty
 from hasys.reconciler.components import Components
@@ -33,7 +34,6 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-BACKUP_SUBDIR = ".hasys/snapshot/files"
 SURVEY_FILE = "survey.json"
 METADATA_TIMEOUT_SECONDS = 1800.0
 LOCK_POLL_SECONDS, REQUESTED_LOCK_WAIT_SECONDS, SCHEDULED_LOCK_WAIT_SECONDS = 15.0, 45.0, 600.0
@@ -98,18 +98,21 @@ class AgentHost:
         warnings = await self._collect_metadata()
         async with AsyncExitStack() as stack:
             paths: tuple[str, ...] = ()
-            data_time = time.time()
+            data_time, labels = time.time(), dict(request.labels)
             if self._has_directories():
                 replicas = self._agent.services[DIRECTORY_REPLICAS]
                 clone = await stack.enter_async_context(replicas.clone_for_backup(self._name))
                 paths, data_time = tuple(sorted(clone.paths)), clone.time
+                labels |= {EXCLUDE_LABEL + path: "\n".join(names) for path, names in clone.excluded.items() if names}
                 self._require_current_replica(request)
             view = View({path: f"{path}/{BACKUP_SUBDIR}" for path in paths}, uncover=paths)
             previous = find_latest(earlier, data_time)
-            summary = await self._survey(view, data_time, [previous.id] if previous else [])
+            reference = await self._fetch_surveys([previous.id] if previous else [], "previous")
+            if previous and not reference:
+                reference = await self._fetch_surveys([previous.previous], "previous")
+            summary = await self._survey(view, data_time, reference)
             if previous and summary.mass_changes and (restored := self._list_restorable(previous, earlier)):
-                summary = await self._survey(view, data_time, [previous.id, *restored])
-            labels = dict(request.labels)
+                summary = await self._survey(view, data_time, reference + await self._fetch_surveys(restored, "older"))
             if previous and summary.mass_changes and request.reason != UNDO:
                 shares = [f"{path} ({share:.0%})" for path, share in summary.mass_changes.items()]
                 intact = min(earlier, key=lambda item: abs(item.time - summary.intact_time))
@@ -177,13 +180,17 @@ class AgentHost:
         ids += [item.last_intact for item in earlier[-24:] if item.mass_changes][-2:]
         return list(dict.fromkeys(filter(None, ids)))
 
-    async def _survey(self, view: View, data_time: float, references: Sequence[str]) -> Summary:
+    async def _fetch_surveys(self, snapshots: Sequence[str], name: str) -> list[str]:
+        """Return a file with the survey of each snapshot that can be read."""
         files: list[str] = []
-        for snapshot in references:
+        for snapshot in snapshots:
             with suppress(NotFound, RepositoryDamaged):  # The next check reports the damage.
-                file = anyio.Path(self._directory / f"reference-{len(files)}.json")
+                file = anyio.Path(self._directory / f"{name}-{len(files)}.json")
                 await file.write_bytes(await self.repository.read_metadata(snapshot, SURVEY_FILE))
                 files.append(str(file))
+        return files
+
+    async def _survey(self, view: View, data_time: float, files: Sequence[str]) -> Summary:
         job = SurveyJob(view, data_time, str(self._directory / "metadata" / SURVEY_FILE), tuple(files))
         result = await run_helper(job, self._name, self._cgroup)
         if result.status == jobs.MIXED_DATA:

@@ -1,0 +1,65 @@
+"""Test which node may back up a group."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from hasys.model.errors import Refused
+from hasys.model.placement_records import Phase
+from hasys.reconciler.backups.host import AgentHost
+from hasys.reconciler.backups.interfaces import BackupRequest, Duty
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import pattern
+
+NODES = ("n1", "n2")
+
+
+def host_on(node: str, *, has_leader: bool = True, holder: str = "n1", **status: Any) -> AgentHost:
+    group = pb.Group(
+        metadata={"name": "web"},
+        spec={"nodes": [{"name": name} for name in NODES], "backup": {"repository": "/backups", "secrets": "a"}},
+        status={"assignment": {"node": "n1"}, "directories": {"members": dict.fromkeys(NODES, "1")}, **status},
+    )
+    objects = [pb.Object(node={"metadata": {"name": name}, "status": {"state": "Ready"}}) for name in NODES]
+    objects += pb.Object(group=group), pb.Object(replicated_directory={"metadata": {"name": "d", "group": "web"}})
+    cache, nowhere = ObjectCache(node), SimpleNamespace(path=Path("/dev/null/a"), data_dir=Path("/dev/null"))
+    cache.apply(WatchBatch([(obj, False) for obj in objects], synced=True))
+    groups = {"web": SimpleNamespace(local_phase=Phase.RUNNING if node == holder else None)}
+    guard = SimpleNamespace(has_leader=has_leader)
+    agent: Any = SimpleNamespace(node=node, cache=cache, config=nowhere, cgroup=nowhere, guard=guard, groups=groups)
+    return AgentHost(agent, group)
+
+
+@pytest.mark.parametrize(
+    ("state", "duties"),
+    [
+        ({}, [Duty.FALLBACK, Duty.FIRST]),
+        ({"directories": {"members": {"n1": "1"}}}, [Duty.FIRST, Duty.NONE]),
+        ({"has_leader": False}, [Duty.FIRST, Duty.NONE]),
+        ({"has_leader": False, "holder": "n2"}, [Duty.NONE, Duty.FIRST]),
+        ({"assignment": {}, "holder": ""}, [Duty.WATCH, Duty.NONE]),
+        ({"assignment": {"stopped": True}, "holder": ""}, [Duty.NONE, Duty.NONE]),
+    ],
+)
+def test_duties(state: dict[str, Any], duties: list[Duty]) -> None:
+    assert [host_on(node, **state).find_duty() for node in NODES] == duties
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    ("state", "code"),
+    [
+        ({"directories": {"members": {"n1": "1"}}}, "group_backup.replica_not_current"),
+        ({"has_leader": False}, "group_backup.replica_not_current"),
+        ({"restore": {"unfinished": True}}, "group_backup.restore_unfinished"),
+    ],
+)
+async def test_doubtful_replica_is_not_backed_up(state: dict[str, Any], code: str) -> None:
+    with pytest.raises(Refused, match=pattern(code)):
+        await host_on("n2", **state).take_snapshot(BackupRequest(), [], lambda *_: None)
