@@ -173,6 +173,8 @@ def _scan(directory: str, areas: dict[str, Area]) -> tuple[int, int]:
         if _VOLATILE_NAMES.isdisjoint(parents):
             whole.add(entry.path)
             if parents:
+                if parts and parents[0] not in parts and next(reversed(parts.values())).count < MIN_SUBDIRECTORY_FILES:
+                    parts.popitem()  # The walk has left it, and there can be a million such subdirectories.
                 parts.setdefault(parents[0], _Sampler(SUBDIRECTORY_SAMPLES)).add(entry.path)
     areas[directory] = whole.read(directory)
     for name in heapq.nlargest(MAX_SUBDIRECTORIES, parts, key=lambda name: (parts[name].count, name)):
@@ -213,6 +215,8 @@ def _compare(area: Area, time: float) -> _Comparison:
 def _is_overwritten(path: str, old: Sample, new: Sample, time: float) -> bool:
     """Tell a loss of content from ordinary work: a database keeps most of its header, and a log only grows."""
     old_head, new_head = bytes.fromhex(old.head), bytes.fromhex(new.head)
+    if path.endswith(".MYD"):  # The rows of MyISAM have no header. The table's other two files show an attack.
+        return False
     if 0 in old_head:
         same = sum(a == b for a, b in zip(old_head, new_head, strict=False))
         is_sparse = min(old_head.count(0), new_head.count(0)) >= HEAD_BYTES // 8  # Unlike ciphertext or text.

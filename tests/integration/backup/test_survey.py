@@ -87,6 +87,8 @@ def test_removed_subdirectory_is_found_unless_it_is_a_cache(group: Group) -> Non
 def test_busy_tables_are_no_mass_change_until_they_are_encrypted(group: Group) -> None:
     for pages in (1, 2):
         fill(group.site, 50, noise(4) + bytes(12) + noise(8) + bytes(30) + noise(4096 * pages))
+        for file in group.pages:
+            file.with_suffix(".MYD").write_bytes(noise(100))
         assert not group.survey().mass_changes
     for file in group.pages:
         encrypt(file)
