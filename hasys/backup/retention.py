@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from hasys.model.snapshots import UNDO, Snapshot
 
-UNDO_SECONDS = 7 * 86_400
+_DAY_SECONDS = 86_400
+UNDO_SECONDS = 7 * _DAY_SECONDS
 """The least time for which the snapshot from before a restore is kept."""
-MASS_CHANGE_SECONDS = 30 * 86_400
+MASS_CHANGE_SECONDS = 30 * _DAY_SECONDS
 """How much longer than others the snapshots on both sides of a mass change are kept."""
 CLOCK_TOLERANCE_SECONDS = 300
 
@@ -24,14 +25,16 @@ def find_latest(snapshots: Sequence[Snapshot], now: float) -> Snapshot | None:
 
 
 def find_expired(
-    snapshots: Iterable[Snapshot], owner: str, now: float, *, every: float, keep: float, pinned: Collection[str] = ()
+    snapshots: Sequence[Snapshot], owner: str, now: float, *, every: float, keep: float, pinned: Collection[str] = ()
 ) -> list[Snapshot]:
     """Return the snapshots of ``owner`` that may be deleted, oldest first. ``pinned`` has IDs or their beginnings."""
     own = sorted((item for item in snapshots if item.owner == owner and item.time <= now), key=lambda item: item.time)
-    horizon = _find_horizon(own, now, keep, min(2 * every, keep) or keep / 4)
+    horizon = _find_horizon(own, now, keep, min(keep, max(2 * every, min(keep / 4, _DAY_SECONDS))))
     ordinary = [item for item in own if item.reason != UNDO]
     with_files = [item for item in ordinary if item.files]
     kept = {item.id for item in (find_latest(own, now), *ordinary[-1:], *with_files[-1:]) if item}
+    misdated = {item.id for item in snapshots if item.time > now}
+    kept |= {item.id for item in own if item.previous in misdated}  # They prove that those are not the latest.
     for item in own:
         if item.mass_changes and item.time >= horizon - MASS_CHANGE_SECONDS:
             kept |= {item.id, item.previous, item.last_intact}

@@ -33,7 +33,7 @@ def test_snapshots_cover_the_whole_period() -> None:
 
 def test_pinned_foreign_and_future_snapshots_stay_and_expire_no_others() -> None:
     special = replace(on(2), owner="them"), replace(on(3), time=9000 * DAY)
-    assert days_left(10, *special, pinned=("0001", "")) == [1, 2, 3, 7, 8, 9, 10]
+    assert days_left(10, *special, pinned=("0001", "")) == [1, 2, 3, 4, 7, 8, 9, 10]
 
 
 def test_snapshot_before_the_first_of_two_mass_changes_stays_30_days_longer() -> None:
