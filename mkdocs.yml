@@ -313,6 +313,7 @@ nav:
           - development/decisions/0090-handover-beside-other-work.md
           - development/decisions/0091-progress-instead-of-duration.md
           - development/decisions/0092-resuming-long-work.md
+          - development/decisions/0094-scheduled-backups.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
