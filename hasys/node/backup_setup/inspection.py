@@ -26,7 +26,11 @@ _LOCAL_TYPES = (*_REFLINK_TYPES, "ext2", "ext3", "ext4", "f2fs", "overlay", "tmp
 
 
 def inspect(
-    config: NodeConfig, repository: str, programs: list[str], directories: dict[str, list[str]], is_active: bool = False
+    config: NodeConfig,
+    repository: str,
+    programs: list[str],
+    directories: Mapping[str, list[str]],
+    is_active: bool = False,
 ) -> NodeFacts:
     real_path = os.path.realpath(repository) if repository.startswith("/") else ""
     return NodeFacts(

@@ -53,7 +53,8 @@ class SetupPlan:
     def keeps_less(self) -> bool:
         """Whether backups will be deleted that the present settings keep."""
         old, new = self.data.spec, self.spec
-        is_shorter = old.append_only or new.keep.seconds < old.keep.seconds
+        resumes_expiry = old.append_only or (new.every.seconds > 0 and not old.every.seconds)
+        is_shorter = resumes_expiry or new.keep.seconds < old.keep.seconds
         return is_shorter and new.repository == old.repository and not new.append_only
 
 
@@ -97,7 +98,6 @@ def with_backup(group: pb.Group, spec: pb.GroupBackup) -> pb.Object:
     changed = pb.Group(metadata=group.metadata, spec=group.spec)
     changed.metadata.resource_version = 0
     changed.spec.backup.CopyFrom(spec)
-    changed.spec.backup.SetInParent()
     return pb.Object(group=changed)
 
 
@@ -155,7 +155,7 @@ def describe_settings(group: str, spec: pb.GroupBackup) -> str:
         if spec.every.seconds
         else msg("data_backup.on_request", "only on request"),
         msg("data_backup.append_only", "never deleted by hasys")
-        if spec.append_only or not spec.every.seconds
+        if spec.append_only
         else msg(
             "data_backup.keep", "kept for {duration}", duration=format_duration(spec.keep) if rest else f"{days}d"
         ),

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
 from hasys.api.schema.node_steps.replies import shorter_lengths
@@ -14,7 +14,7 @@ from hasys.model.backup_setup import Access, EntryPage, Envelope, HostKey, NodeF
 
 @step("node backup-setup inspect")
 def inspect(
-    repository: str, programs: list[str], directories: dict[str, list[str]], is_active: bool = False
+    repository: str, programs: list[str], directories: Mapping[str, list[str]], is_active: bool = False
 ) -> NodeFacts:
     """Change nothing. ``directories`` maps the paths that will be cloned to their exclusions."""
 
