@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ctypes
 import os
+import pwd
+from contextlib import suppress
 
 from hasys.linux.syscalls import call_libc
 from hasys.model.coded_messages import msg
@@ -15,7 +17,7 @@ NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
 READONLY, NOSUID, NODEV, NOEXEC, REMOUNT, BIND = 1, 2, 4, 8, 32, 4096
 _REC, _PRIVATE, _SLAVE = 0x4000, 0x40000, 0x80000
 _DETACH = 2
-_PR_SET_PDEATHSIG = 1
+_PR_SET_PDEATHSIG, _PR_SET_NO_NEW_PRIVS = 1, 38
 _PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 203, "s390x": 217}
 """The system call number for each architecture. The C library has no wrapper for pivot_root."""
 
@@ -71,6 +73,17 @@ def pivot_root(directory: str) -> None:
     call_libc("syscall", number, b".", b".")
     call_libc("umount2", b".", _DETACH)
     os.chdir("/")
+
+
+def become_user(uid: int, gid: int) -> None:
+    """Give up root's rights for good, so that not even a setuid program returns them."""
+    groups = [gid]
+    with suppress(KeyError):
+        groups = os.getgrouplist(pwd.getpwuid(uid).pw_name, gid)
+    call_libc("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    os.setgroups(groups)
+    os.setgid(gid)
+    os.setuid(uid)
 
 
 def set_parent_death_signal(signal: int) -> None:

@@ -42,6 +42,16 @@ def report_errors(work: Callable[[], int]) -> int:
     return 1
 
 
+def fork(work: Callable[[], int]) -> int:
+    """Run ``work`` with :func:`report_errors` in a child process, and return its ID."""
+    if not (pid := os.fork()):
+        try:
+            os._exit(report_errors(work))
+        finally:
+            os._exit(1)
+    return pid
+
+
 def run_in_sandbox(
     build: Callable[[], None],
     work: Callable[[], int],
@@ -68,11 +78,7 @@ def run_in_sandbox(
         return int(reaped[1] != 0)
 
     namespaces.unshare(namespaces.NEWPID)
-    if not (init_pid := os.fork()):
-        try:
-            os._exit(report_errors(run_init))
-        finally:
-            os._exit(1)
+    init_pid = fork(run_init)
     for fd in (map_request[1], map_reply[0], work_alive[1]):
         os.close(fd)
     try:

@@ -15,7 +15,7 @@ from hasys.util import commands
 
 ENVIRONMENT = {"LC_ALL": "C.UTF-8", "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/libexec"}
 QUERY_TIMEOUT_SECONDS = 120.0
-SEARCH_DEPTH = 3
+SEARCH_DEPTH = 4
 """The number of levels below a replicated directory in which a database is found."""
 LOGS_OFF = msg("mariadb_replay.logs_off", "its binary log is off")
 LOGS_OUTSIDE = msg("mariadb_replay.logs_outside", "its binary logs are outside the replicated directories")
@@ -94,7 +94,9 @@ def _walk(directory: Path, depth: int) -> Iterator[tuple[Path, set[str]]]:
 
 def read_instance(data: Path) -> Instance:
     """Find the option files of the server that uses a data directory."""
-    for file in (None, *filter(Path.is_file, (data.parent / "my.cnf", data / "my.cnf"))):
+    trusted = 0, (data / "ibdata1").stat().st_uid  # An option file can make the server run any code.
+    files = filter(Path.is_file, (data.parent / "my.cnf", data / "my.cnf"))
+    for file in (None, *(file for file in files if file.stat().st_uid in trusted)):
         argv = ["my_print_defaults", *defaults_argument(file), "--mysqld"]
         options = parse_options(commands.output_or_empty(argv, timeout=QUERY_TIMEOUT_SECONDS, environment=ENVIRONMENT))
         if options and Path(options.get("datadir", _DEFAULT_DATA)).resolve() == data:

@@ -17,6 +17,7 @@ from hasys.drill.mariadb.log_file import MAGIC, Entry, EventType, LogDamaged, Lo
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
+MAX_CLOCK_SKEW_SECONDS = 60
 HISTORY_MARK = "hasys-history"
 """A file beside the logs, to which each restore writes a new random value."""
 
@@ -64,6 +65,8 @@ class LogChain:
         self._reached = int(base.time)
         self.transactions = self.first_replayed = self.last_commit = self._last_event = self._last_time = 0
         self.changes_non_transactional_tables = False
+        self.false_time = 0
+        """The time of the entry that ended the replay, if its file was last written before that time, or 0."""
         self.stopped_at = 0
         """The time of a shutdown before the target after which nothing was logged, or 0."""
         with base.open_log(name) as log:
@@ -170,8 +173,11 @@ class LogChain:
                     entry = next(entries, None)
                 except LogDamaged as damage:
                     return False, damage
-                if entry is None or entry.time >= self._target:
-                    return entry is not None, None
+                if entry is None:
+                    return False, None
+                if entry.time >= self._target:
+                    self.false_time = entry.time if entry.time > log.modified + MAX_CLOCK_SKEW_SECONDS else 0
+                    return True, None
                 if entry.origin:
                     self._write(log, entry)
                 self._advance(entry)

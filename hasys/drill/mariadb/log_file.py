@@ -20,7 +20,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
 MAGIC = b"\xfebin"
-_NAME = re.compile(r"(.+)\.([0-9]{6,})")
+_NAME = re.compile(r"(.+)\.([0-9]{6}|[1-9][0-9]{6})")
 _HEADER = struct.Struct("<IBIIIH")
 """The time, the type, the server's ID, the size, the position of the next event, and flags."""
 _FLAGS_OFFSET, _IN_USE = 17, 1
@@ -55,7 +55,7 @@ class LogName(NamedTuple):
     def parse(cls, name: str) -> LogName | None:
         """Return None for any other file, including a relay log."""
         match = _NAME.fullmatch(name)
-        is_log = match and match[1] != "aria_log" and not match[1].endswith("relay-bin")
+        is_log = match and not match[1].endswith("relay-bin")
         return cls(match[1], int(match[2])) if match and is_log else None
 
     @property
@@ -101,7 +101,8 @@ class LogFile:
         if not beginning.startswith(MAGIC) or len(beginning) < len(MAGIC) + _HEADER.size:
             raise self._damaged(0)
         self._is_in_use = bool(beginning[len(MAGIC) + _FLAGS_OFFSET] & _IN_USE)
-        self._size, self._has_checksums = os.fstat(file.fileno()).st_size, False
+        status = os.fstat(file.fileno())
+        self._size, self.modified, self._has_checksums = status.st_size, status.st_mtime, False
         first = self._read_required(len(MAGIC), EventType.FORMAT)
         self._has_checksums = first.body[-_CHECKSUM_BYTES - 1 : -_CHECKSUM_BYTES] != b"\0"
         self._read_required(len(MAGIC), EventType.FORMAT)
@@ -155,7 +156,8 @@ class LogFile:
             is_last = event.type in (EventType.XID, EventType.XA_PREPARE)
             if event.type in (EventType.QUERY, EventType.COMPRESSED_QUERY):
                 _, took, schema_bytes, _, status_bytes = self._unpack("<IiBHH", event)
-                time = max(time, event.time + took)  # An event has the time at which its statement began.
+                ended = event.time + took  # An event has the time at which its statement began, or SET TIMESTAMP.
+                time = ended if took < 0 else max(time, ended)
                 statement = event.body[14 + schema_bytes + status_bytes :]
                 is_last = bool(flags & _STANDALONE) or statement in (b"COMMIT", b"ROLLBACK")
             if is_last:

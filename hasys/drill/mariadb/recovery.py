@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+from hasys.drill import namespaces
 from hasys.drill.mariadb import server
 from hasys.drill.mariadb.instances import LOGS_OFF, Instance, read_instance
 from hasys.drill.mariadb.log_chain import LogChain, LogDirectory, format_second, unsuitable_backup
 from hasys.drill.mariadb.log_file import LogName
 from hasys.drill.mariadb.messages import FETCHED_SUBDIR, WORK_SUBDIR, FetchFile, ListFiles, Note, Reply, Request
-from hasys.model.coded_messages import msg
+from hasys.drill.supervisor import fork
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.util import dataclass_json
 
@@ -47,13 +51,15 @@ class _SnapshotLogs(LogDirectory):
 class _Replay:
     """The replay of one database. Creating it collects the transactions."""
 
-    def __init__(self, request: Request, target: int, instance: Instance, number: int) -> None:
+    def __init__(self, request: Request, target: int, instance: Instance, name: LogName, number: int) -> None:
         self._instance, self._target, self._number = instance, target, number
         path = instance.log_directory
         base, root = LogDirectory(path, request.snapshot_time), next(filter(path.is_relative_to, request.trees))
-        self._name, self._work = _find_newest_log(base), Path(root, WORK_SUBDIR, str(number))
-        self._transactions = self._work.with_suffix(".transactions")
+        self._name, self._work = name, Path(root, WORK_SUBDIR, str(number))
+        self._owner = (instance.data / "ibdata1").stat()
+        self._transactions = self._work / "transactions"
         Path(root, FETCHED_SUBDIR).mkdir(0o700, parents=True, exist_ok=True)
+        self._work.mkdir(0o700)
         copies: list[LogDirectory] = [_SnapshotLogs(path, time, i, root) for i, time in enumerate(request.later_times)]
         if request.live_until is not None:
             copies.append(LogDirectory(Path(f"{LIVE_ROOT}{path}"), request.live_until))
@@ -63,13 +69,23 @@ class _Replay:
             self._chain.follow(copies)
         if not instance.syncs_log and 0 < self._chain.first_replayed < base.time - MAX_LOG_LAG_SECONDS:
             raise unsuitable_backup(server.POSITION_DIFFERS)
+        os.chown(self._work, self._owner.st_uid, self._owner.st_gid)
 
-    def apply(self) -> None:
-        if self._chain.transactions:
-            self._work.mkdir(0o700)
-            link = Path(f"/run/hasys-replay-{self._number}")  # The path of a socket must be short.
-            link.symlink_to(self._work)
-            server.replay(self._instance, self._name, self._chain.start, self._transactions, link)
+    def apply(self) -> bool:
+        """Replay the transactions as the owner of the database. Return False after reporting an error.
+
+        An intruder may have written the settings and the logs, and the tree goes into production afterwards.
+        """
+        link = Path(f"/run/hasys-replay-{self._number}")  # The path of a socket must be short.
+
+        def run_as_owner() -> int:
+            namespaces.become_user(self._owner.st_uid, self._owner.st_gid)
+            with _naming(self._instance):
+                server.replay(self._instance, self._name, self._chain.start, self._transactions, link)
+            return 0
+
+        link.symlink_to(self._work)
+        return not (self._chain.transactions and os.waitpid(fork(run_as_owner), 0)[1])
 
     def describe(self) -> Iterator[str]:
         chain = self._chain
@@ -87,6 +103,12 @@ class _Replay:
                 "check its MyISAM and Aria tables, in which a statement that ran during the backup may have been "
                 "applied twice",
             )
+        if chain.false_time:
+            yield msg(
+                "mariadb_replay.false_time",
+                "the replay may have ended too early, at a transaction with the false time {time}",
+                time=format_second(chain.false_time),
+            )
         if chain.stopped_at:
             yield msg(
                 "mariadb_replay.ends_with_shutdown",
@@ -102,12 +124,14 @@ def recover_databases(request: Request, target: int, databases: Sequence[Path]) 
     for number, instance in enumerate(map(read_instance, databases)):
         if obstacle := instance.find_obstacle(request.trees):
             note_no_replay(request, instance.data, obstacle)
-        elif not LogDirectory(instance.log_directory, 0).list_logs():
+        elif (name := _find_newest_log(instance)) is None:
             note_no_replay(request, instance.data, LOGS_OFF)
         else:
-            replays.append(_Replay(request, target, instance, number))
+            with _naming(instance):
+                replays.append(_Replay(request, target, instance, name, number))
     for replay in replays:  # Only now, because a server could redirect the files that the parent fetches as root.
-        replay.apply()
+        if not replay.apply():
+            return 1
         for text in replay.describe():
             _send(Note(text))
     if replays:
@@ -128,14 +152,28 @@ def note_no_replay(request: Request, data: Path, reason: str) -> None:
     _send(Note(text))
 
 
-def _find_newest_log(logs: LogDirectory) -> LogName:
-    """Return the log that the server wrote last. Logs that are named after hosts form one series for each."""
+@contextmanager
+def _naming(instance: Instance) -> Iterator[None]:
+    try:
+        yield
+    except Refused as e:
+        raise Refused(concat(instance.data, ": ", str(e))) from None
+
+
+def _find_newest_log(instance: Instance) -> LogName | None:
+    """Return the log that the server wrote last. Logs that are named after hosts form one series for each.
+
+    The owner of a database must not get to read the logs of another user by naming them in its settings.
+    """
+    logs, owner = LogDirectory(instance.log_directory, 0), (instance.data / "ibdata1").stat().st_uid
 
     def read_beginning(name: LogName) -> int:
         with logs.open_log(name) as log:
             return log.began
 
-    return max({name.stem: name for name in sorted(logs.list_logs())}.values(), key=read_beginning)
+    newest = {name.stem: name for name in sorted(logs.list_logs())}.values()
+    own = (name for name in newest if (logs.path / str(name)).stat().st_uid == owner)
+    return max(own, key=read_beginning, default=None)
 
 
 def _ask(question: ListFiles | FetchFile) -> Reply:

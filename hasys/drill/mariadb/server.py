@@ -1,4 +1,4 @@
-"""Recover a restored MariaDB, apply transactions to it, and shut it down. This must run in a sandbox."""
+"""Recover a restored MariaDB, apply transactions to it, and shut it down. This runs in a sandbox, as its owner."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.util import commands
-from hasys.util.files import read_or_empty, replace_file
+from hasys.util.files import read_or_empty
 from hasys.util.waiting import Attempts
 
 POSITION_DIFFERS = msg(
@@ -59,14 +59,13 @@ def replay(instance: Instance, name: LogName, start: int, transactions: Path, wo
 
     ``work`` is an empty directory with a short path. Raises ``Refused`` or ``OSError``.
     """
-    logs, owner = LogDirectory(instance.log_directory, 0), (instance.data / "ibdata1").stat()
+    logs = LogDirectory(instance.log_directory, 0)
     _check_version(logs, name)
     password = f"Aa1-{secrets.token_urlsafe(32)}"  # The prefix satisfies the plugins that check passwords.
     account = _CREATE_ACCOUNT.format(user=_USER, password=password)
-    replace_file(work / "init.sql", account.encode(), owner=(owner.st_uid, owner.st_gid), durable=False)
-    os.chown(work, owner.st_uid, owner.st_gid)
+    (work / "init.sql").write_text(account)
     argv = (
-        *("mariadbd", *defaults_argument(instance.option_file), *_OVERRIDES, f"--user={owner.st_uid}"),
+        *("mariadbd", *defaults_argument(instance.option_file), *_OVERRIDES, f"--user={os.getuid()}"),
         f"--log-bin={os.path.join(os.path.dirname(instance.option('log-bin')), str(name))}",
         *(f"--datadir={instance.data}", f"--tmpdir={work}", f"--init-file={work}/init.sql"),
         *(f"--socket={work}/socket", f"--pid-file={work}/pid", f"--log-error={work}/server.log"),

@@ -38,7 +38,9 @@ class SnapshotRestore:
     async def run(self, paths: Sequence[str], target: float | None) -> None:
         """Fill the empty clones of the directories, and record the outcome in the step."""
         trees, started = {path: f"{path}/{CLONE_SUBDIR}" for path in paths}, anyio.current_time()
-        live_until = time.time() if self.report.node in self.group.status.directories.members else None
+        status = self.group.status
+        is_current = self.report.node in status.directories.members and not status.restore.unfinished
+        live_until = time.time() if is_current else None
         notes: list[str] = []
         try:
             await self.repository.restore_directories(self.snapshot.id, trees, uncover=trees)

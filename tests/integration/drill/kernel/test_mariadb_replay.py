@@ -130,7 +130,10 @@ def test_dropped_table_returns_with_every_row(history: History, monkeypatch: pyt
     """The first log is only in the later snapshot, and the last one only in the live directory."""
     monkeypatch.setenv("TZ", "KST-9")
     assert not (history.root / f"live/data/{FIRST}").exists()
-    notes = history.restore(tree := history.copy("base"), history.before_drop)
+    tree = history.copy("base")
+    (tree / "my.cnf").write_text((tree / "my.cnf").read_text().replace("user=mysql", "user=root"))
+    notes = history.restore(tree, history.before_drop)
+    assert {file.owner() for file in tree.glob("data/d/*")} == {"mysql"}, "restored settings gain no rights"
     assert all(has_message(notes, f"mariadb_replay.{code}") for code in ("done", "non_transactional", "other_files"))
     assert sorted(os.listdir(tree)) == ["data", "my.cnf"]
     with running_server(tree, "--event-scheduler=OFF") as server:
@@ -182,6 +185,12 @@ def test_target_selects_the_transactions(history: History, logs: Path) -> None:
     too_late = refusal(lambda: history.collect(logs, target=history.before_drop + 101))
     assert has_message(too_late, "mariadb_replay.no_later_logs")
     assert has_message(refusal(lambda: history.collect(logs, target=1)), "mariadb_replay.later_commit")
+
+
+def test_transaction_with_a_time_in_its_future_is_noticed(history: History, logs: Path) -> None:
+    assert not history.collect(logs).false_time
+    os.utime(logs / str(THIRD), (0, history.before_drop - 3600))
+    assert history.collect(logs).false_time >= history.before_drop
 
 
 def test_unsynced_logs_are_replayed_only_up_to_a_crash(history: History, logs: Path) -> None:
