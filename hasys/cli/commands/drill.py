@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from typing import Any
 
 import click
 
@@ -15,7 +17,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.name_completion import NODE, ObjectNameParam
 from hasys.cli.output.drill_report import format_kept_sandbox
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
 from hasys.cli.terminal_encoding import decode_argument
@@ -30,8 +32,15 @@ from hasys.workflows.drill import cancel_drill, inspect_in_drill, run_drill, san
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
 
 
+class _GroupOrCommandParam(ObjectNameParam):
+    """The names of groups, except that a command follows the first one after ``--exec``."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return str(value) if ctx and ctx.params.get("is_client") is True else super().convert(value, param, ctx)
+
+
 @click.command()
-@click.argument("groups", type=GROUP, nargs=-1, required=True, metavar="GROUP...")
+@click.argument("groups", type=_GroupOrCommandParam("Group"), nargs=-1, required=True, metavar="GROUP...")
 @click.option(
     "--on",
     "node",
@@ -54,7 +63,7 @@ COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
 @click.option("--backup", default="", metavar="ID", help="Restore this backup. With --time, replay the logs from it.")
 @click.option("--for", "keep", type=DurationParam(), metavar="DURATION",
               help="Keep the sandbox running for this time, so that it can be queried.")  # fmt: skip
-@click.option("--exec", "is_client", is_flag=True,
+@click.option("--exec", "is_client", is_flag=True, is_eager=True,
               help="Run the command after GROUP and -- in the kept sandbox (as root on its node).")  # fmt: skip
 @click.option("--cancel", is_flag=True, help="End the running drill or the kept sandbox of GROUP.")
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
@@ -143,6 +152,8 @@ def _run_client(group: str, command: Sequence[str], node: str) -> int:
         config = load_local_config() if sys.platform == "linux" and not os.geteuid() else None
     try:
         if config is not None:
+            for number in (signal.SIGTERM, signal.SIGHUP):  # The client has its own session, and must end too.
+                signal.signal(number, signal.default_int_handler)
             return run_client(config.run_dir, group, command)
     except NotFound as e:
         problem = str(e)

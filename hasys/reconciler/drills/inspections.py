@@ -73,8 +73,13 @@ class Inspections:
         if isinstance(report := results[0], HasysError):
             raise report
         report.is_inspection = True
-        async with self._reporting:
-            await self._report(AgentReport(drills=(report,)))
+        try:
+            async with self._reporting:
+                await self._report(AgentReport(drills=(report,)))
+        except HasysError:
+            if report.HasField("kept_until"):  # Nobody would know of the sandbox.
+                await self._drills.cancel(groups)
+            raise
         if report.trouble:
             raise Refused(get_prose(report, "trouble"))
 

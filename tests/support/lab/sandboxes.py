@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from pathlib import Path
 
 from hasys.config import CONFIG_VARIABLE
@@ -16,7 +17,9 @@ def client_command(cluster: Cluster, node: str, group: str, *argv: str) -> list[
 
 def run_client(cluster: Cluster, node: str, group: str, *argv: str, feed: str = "") -> subprocess.CompletedProcess[str]:
     command = client_command(cluster, node, group, *argv)
-    return subprocess.run(command, input=feed, capture_output=True, text=True, timeout=120, check=False)
+    result = subprocess.run(command, input=feed, capture_output=True, text=True, timeout=120, check=False)
+    sys.stderr.write(result.stderr)
+    return result
 
 
 def change_times(tree: Path) -> dict[Path, int]:
