@@ -1,0 +1,175 @@
+"""The records of ``hasys data restore``. Nodes store and exchange them as JSON, so their names must not change."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime, tzinfo
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+
+WAIT_SECONDS = 30.0
+"""The time after which the agent answers a request although the work continues. The client then repeats it."""
+
+BEGUN = "Begun"
+"""No file has been changed yet."""
+CHANGING = "Changing"
+"""The previous data is safe, and the files may be mixed."""
+INSTALLING = "Installing"
+"""The files are restored, and the group's PostgreSQL database has yet to start with its restored data."""
+DONE, ABANDONED = "Done", "Abandoned"
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A state of a group's directories: a copy in one node's quarantine, or else a backup."""
+
+    time: float = 0.0
+    """The time of the data, in seconds since the epoch. It is 0 for previous data that has not been kept yet."""
+    backup: str = ""
+    """The ID of the snapshot. Together with ``copy``, it is one that was taken shortly before."""
+    until: float = 0.0
+    """The time to which MariaDB's binary logs are replayed, or 0."""
+    node: str = ""
+    copy: str = ""
+    """The ID of the restore that has kept the copy on ``node``."""
+
+    def describe(self, zone: tzinfo | None = UTC) -> str:
+        """Describe the source. None stands for the time zone of this machine."""
+        time = f"{datetime.fromtimestamp(self.time, UTC).astimezone(zone):%Y-%m-%d %H:%M:%S %Z}"
+        if self.copy:
+            return msg("data_restore.kept_copy", "the data of {time}, kept on {node}", time=time, node=self.node)
+        return msg("data_restore.backup", "backup {id} of {time}", id=self.backup[:8], time=time)
+
+
+@dataclass(frozen=True, slots=True)
+class Marker:
+    """A restore in place. While it runs, this record is replicated with the root of each directory."""
+
+    id: str
+    node: str
+    """The node on which the restore was prepared."""
+    source: Source
+    previous: Source = Source()
+    """The state to which an undo returns."""
+    database: str = ""
+    """The PostgreSQL resource that ``node`` restores together with the files, if any."""
+    database_time: str = ""
+    phase: str = BEGUN
+    sequence: int = 0
+    """Orders the markers that an interruption has left on the directories of a group."""
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether the service must not start. That includes the phases of later versions."""
+        return self.phase not in (BEGUN, DONE, ABANDONED)
+
+    @property
+    def has_changed_files(self) -> bool:
+        return self.phase not in (BEGUN, ABANDONED)
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """What a node knows of the restores of a group."""
+
+    last: Marker | None = None
+    """The last restore that has changed files on this node."""
+    problem: str = ""
+    """Why the last attempt has failed."""
+    copies: tuple[str, ...] = ()
+    """The restores whose previous data is still in this node's quarantine."""
+
+    def has_finished(self, restore_id: str) -> bool:
+        return self.last is not None and (self.last.id, self.last.phase) == (restore_id, DONE)
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The reply to a request whose work continues."""
+
+    percent: int
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """The data is ready beside the running service."""
+
+    can_keep: bool
+    """Whether the node has room for a copy of the present data."""
+    notes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredFiles:
+    """The result of a restore of single files, or of a copy."""
+
+    restored: int = 0
+    quarantined: int = 0
+    """The number of present versions that went to the quarantine."""
+
+
+def describe_way_out(group: str, problem: object) -> str:
+    """Return the error of a restore that has begun to replace files and cannot continue."""
+    return msg(
+        "data_restore.unfinished",
+        "{group} does not start, because its restore is unfinished: {problem}; hasys keeps trying; to restore another "
+        "backup instead, run 'hasys data restore {group}'",
+        group=group,
+        problem=problem,
+    )
+
+
+def describe_activity(phase: str, percent: int) -> str:
+    """Describe the phase Fetching, Keeping or Replacing of a ``RestoreStatus``."""
+    if phase == "Fetching":
+        return msg("data_restore.fetching", "fetching the backup: {percent} %", percent=percent)
+    if phase == "Keeping":
+        return msg("data_restore.keeping", "copying the present data to the quarantine: {percent} %", percent=percent)
+    return msg("data_restore.replacing", "restoring the files: {percent} %", percent=percent)
+
+
+def interrupted_message() -> str:
+    return msg("data_restore.interrupted", "the restore was interrupted; check the data, and repeat it if necessary")
+
+
+def too_late_error(group: str) -> Refused:
+    return Refused(
+        msg(
+            "data_restore.too_late",
+            "the restore of {group} has begun; let the group start, which finishes it, and then run "
+            "'hasys data restore {group} --undo'",
+            group=group,
+        )
+    )
+
+
+def no_backups_error(group: str) -> Refused:
+    return Refused(
+        msg(
+            "data_restore.no_backups",
+            "{group} has no backup repository; name it with 'hasys data backup {group} --repository REPOSITORY'",
+            group=group,
+        )
+    )
+
+
+def no_common_directory_error(group: str) -> Refused:
+    return Refused(
+        msg(
+            "data_restore.no_common_directory",
+            "this backup has none of the directories of {group}; copy its files elsewhere with --out",
+            group=group,
+        )
+    )
+
+
+def not_mounted_error(group: str, node: str) -> Refused:
+    return Refused(
+        msg(
+            "data_restore.not_mounted",
+            "{group} is not running on {node}; start it, restore the whole group, or use --out",
+            node=node,
+            group=group,
+        )
+    )

@@ -1,0 +1,37 @@
+"""The marker of a restore on the root of a mounted directory.
+
+An extended attribute changes atomically, no exclusion matches it, and only root can set one that is ``trusted``.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+
+from hasys.directories.paths import RESTORE_MARKER
+from hasys.model.data_restore import CHANGING, Marker, Source
+from hasys.restore.objects import opened
+from hasys.util import dataclass_json
+
+
+def read_marker(path: str) -> Marker | None:
+    """Return the marker, or None if there is none. Raises ``OSError``."""
+    try:
+        marker: Marker = dataclass_json.decode(Marker, os.getxattr(path, RESTORE_MARKER))
+    except dataclass_json.DecodeError:  # The files may be mixed, and only another restore can replace this marker.
+        return Marker("", "", Source(), phase=CHANGING)
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
+        return None
+    return marker
+
+
+def write_marker(path: str, marker: Marker | None) -> None:
+    """Set or remove the marker durably on all in-sync replicas. Raises ``OSError``."""
+    with opened(None, path) as root:
+        if marker is None:
+            os.removexattr(root, RESTORE_MARKER)
+        else:
+            os.setxattr(root, RESTORE_MARKER, dataclass_json.encode(marker))
+        os.fsync(root)
