@@ -690,6 +690,20 @@ _REASONS = (
         "ample space.",
     ),
     EventReason(
+        "DataRestored", W, "the directories of {group} were restored on {node}: {cause}",
+        meaning="An administrator replaced the group's data with `hasys data restore`.",
+        advice="Check the restored data. The previous data stays in the quarantine until you delete it.",
+    ),
+    EventReason(
+        "FilesRestored", N, "files of {group} were restored on {node}: {cause}",
+        meaning="An administrator put single files back with `hasys data restore`.",
+    ),
+    EventReason(
+        "RestoreFailed", W, "the restore of {group} failed on {node}: {cause}",
+        meaning="If no file had been replaced, the group starts with its previous data. Otherwise it stays down.",
+        advice="Correct the fault that the message names. If the group runs with its previous data, restore it again.",
+    ),
+    EventReason(
         "DatabaseRestored", W, "{resource} on {node} was restored from a backup: {cause}",
         meaning="An administrator replaced the database with `hasys postgresql restore`. The other replicas follow.",
         advice="Check the restored data. The previous data stays in the quarantine until you delete it.",

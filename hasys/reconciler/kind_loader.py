@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 LATE_PACKAGES = (
     "adoption", "api.schema", "backup", "comparison", "directories", "drill", "importing", "linux", "model",
-    "monitors", "ocf", "reconciler", "resources", "util",
+    "monitors", "ocf", "reconciler", "resources", "restore", "util",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (

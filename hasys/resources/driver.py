@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import field, replace
 from enum import Enum, auto
 from typing import ClassVar, TypeAlias
@@ -211,6 +211,11 @@ class Driver(ABC):
     def was_mounted(self) -> bool:
         """Whether programs may have files open in a live or dead mount. See :attr:`serves_file_system`."""
         return False
+
+    @property
+    def held_resources(self) -> Collection[str]:
+        """The resources of the group that must not start yet, whatever their ``after`` says."""
+        return ()
 
     @property
     def condition(self) -> ResourceCondition:

@@ -19,6 +19,7 @@ from hasys.api.schema.node_steps import (
     job_steps,
     kit_steps,
     preparation_steps,
+    restore_steps,
     schedule_steps,
     service_steps,
     volume_steps,
@@ -53,6 +54,7 @@ LATER_STEPS |= {
 }
 LATER_STEPS |= {step for step in STEPS if step.prefix[2:3] == ("backup-setup",)}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == backup_steps.__name__}
+LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == restore_steps.__name__}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
 LATER_STEPS |= {
     getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")

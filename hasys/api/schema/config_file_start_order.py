@@ -28,7 +28,7 @@ def check_config_file_start_order(ref: Ref, state: PendingState) -> Iterator[Pro
             if (
                 ref.name in (file_name, name)
                 and is_within(file.spec.path, directory.spec.path)
-                and name not in _predecessors(file_name, resources)
+                and name not in predecessors(file_name, resources)
             ):
                 message = msg(
                     "validation.config_file_before_directory",
@@ -41,7 +41,7 @@ def check_config_file_start_order(ref: Ref, state: PendingState) -> Iterator[Pro
                 yield "spec.path", message
 
 
-def _predecessors(name: str, resources: Mapping[str, Resource]) -> set[str]:
+def predecessors(name: str, resources: Mapping[str, Resource]) -> set[str]:
     """Return the names of the resources that start before this one, directly or indirectly."""
     found: set[str] = set()
     remaining = [name]

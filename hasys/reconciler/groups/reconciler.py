@@ -643,6 +643,7 @@ class GroupReconciler:
             set(start_order.startable(self._start_order_steps())),
             self._context.cache.resources(self.name),
         )
+        startable.difference_update(*(runner.driver.held_resources for runner in self._runners.values()))
         for name, runner in self._runners.items():
             if _is_deleted(resources.get(name)):
                 continue  # It only waits for its turn to stop.

@@ -20,7 +20,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.fence_levels import explain_shared_levels
 from hasys.api.schema.kinds import executing_node_of
-from hasys.api.schema.node_steps import group_steps, postgresql_steps  # noqa: F401  # Importing registers the steps.
+from hasys.api.schema.node_steps import group_steps, postgresql_steps, restore_steps  # noqa: F401  # Registers them.
 from hasys.api.schema.node_steps.base import (
     PROGRESS_FILE_VARIABLE,
     CheckFailed,

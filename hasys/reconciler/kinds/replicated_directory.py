@@ -12,7 +12,8 @@ from hasys.reconciler.replicas.interfaces import (
     DIRECTORY_REPLICAS,
 )
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES
-from hasys.resources.replicated_directory.kind_registration import GET_WORKER
+from hasys.reconciler.restores.service import RestoreService
+from hasys.resources.replicated_directory.kind_registration import GET_RESTORE_GATE, GET_WORKER
 
 
 async def wire(agent: Components) -> None:
@@ -48,3 +49,7 @@ async def wire(agent: Components) -> None:
     agent.services[GET_WORKER] = manager.ensure_worker_supervisor
     agent.step_handlers.update([group_steps.compare_directories.handled_by(manager.verify_replicas)])
     agent.replicas.managers.append(manager)
+    restores = RestoreService(agent)
+    agent.services[GET_RESTORE_GATE] = restores.get_gate
+    agent.step_handlers.update(restores.handlers)
+    agent.start(restores)

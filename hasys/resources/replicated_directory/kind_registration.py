@@ -17,11 +17,12 @@ from hasys.resources.kind_registration import (
     PreprovisionedDriver,
     ServiceKey,
 )
-from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver, WorkerHandle
+from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver, RestoreGate, WorkerHandle
 from hasys.v1 import objects_pb2 as pb
 
 GET_WORKER: ServiceKey[Callable[[pb.ReplicatedDirectory], WorkerHandle]] = ServiceKey()
 """Returns the worker that serves the replicated directories of the resource's group."""
+GET_RESTORE_GATE: ServiceKey[Callable[[str], RestoreGate]] = ServiceKey()
 
 
 async def _check_kernel(resource: pb.ReplicatedDirectory, context: PreflightContext) -> str:
@@ -38,7 +39,11 @@ async def _check_kernel(resource: pb.ReplicatedDirectory, context: PreflightCont
 REPLICATED_DIRECTORY = Implementation(
     kind=replicated_directory.KIND,
     create_driver=lambda resource, context, factory: ReplicatedDirectoryDriver(
-        context, resource.spec, factory.build_service_paths(context), factory.services[GET_WORKER](resource)
+        context,
+        resource.spec,
+        factory.build_service_paths(context),
+        factory.services[GET_WORKER](resource),
+        factory.services[GET_RESTORE_GATE](resource.metadata.group),
     ),
     preflight=_check_kernel,
     create_drill_driver=lambda resource, context, sandbox: PreprovisionedDriver(context),

@@ -167,6 +167,11 @@ class Restorer:
             self._report(pb.PostgreSQLRestore(state=RestorePhase.COMMITTED, backup=result.backup))
             return result
 
+    async def read_committed_target(self, record: ReplicaRecord) -> RecoveryTarget | None:
+        """Return the target of the restore that the next start on this node will install, if there is one."""
+        journal = await self._threads.run(self._area.read_journal)
+        return journal.target if journal and (journal.is_irreversible or journal.epoch == record.epoch) else None
+
     async def cancel(self) -> None:
         """Stop a running recovery and delete the staged data."""
         if self._job is not None:

@@ -23,7 +23,7 @@ OCCURRENCES = {
     "AdoptionAbandoned", "AgentCommandRefused", "ConfigFileRefused",
     "JobInterrupted", "MajorUpgradeFailed", "MigrationFailed",
     "MoveTurnedBack", "OperationFailed", "PoolerPauseTimedOut", "RestoreAbandoned", "RoleCommandFailed", "StopFailed",
-    "UndoFailed",
+    "RestoreFailed", "UndoFailed",
     # hasys has already acted.
     "ConfigFileReplaced", "DriftRepaired", "ForeignAddressRemoved", "ForeignStart", "MonitorRestart",
     "MountUsersKilled", "ReplicaModified", "ResourceRestarted", "SlotsRecreated", "WalRetentionEnded",
@@ -31,7 +31,8 @@ OCCURRENCES = {
     "BackupFoundCorruption", "CommitUnconfirmed", "CommitsDropped", "DataQuarantined", "FilesSetAside",
     "SlotConsumerAhead", "SlotConsumerAtRisk", "SlotsLost", "WalArchiveGap", "WritesDiverged",
     # An administrator has decided it.
-    "BackupsTurnedOff", "CommitsGivenUp", "ContinuedAlone", "DatabaseRestored", "MajorUpgradeRolledBack",
+    "BackupsTurnedOff", "CommitsGivenUp", "ContinuedAlone", "DataRestored", "DatabaseRestored",
+    "MajorUpgradeRolledBack",
     # It describes one start of the resource.
     "NotFenceable",
 }  # fmt: skip

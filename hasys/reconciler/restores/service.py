@@ -1,0 +1,241 @@
+"""Answer the steps of ``hasys data restore``, and clean up after restores that were left unfinished."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+import anyio
+
+from hasys.api.schema.node_steps import restore_steps
+from hasys.api.schema.node_steps.base import Handlers
+from hasys.directories.fuse import mount
+from hasys.model.coded_messages import msg
+from hasys.model.data_restore import (
+    ABANDONED,
+    WAIT_SECONDS,
+    Marker,
+    Outcome,
+    Prepared,
+    Progress,
+    RestoredFiles,
+    Source,
+    interrupted_message,
+    not_mounted_error,
+    too_late_error,
+)
+from hasys.model.errors import HasysError, Refused
+from hasys.model.placement_records import NodeState, Phase
+from hasys.model.snapshots import UNDO
+from hasys.reconciler.backups.interfaces import BACKUPS
+from hasys.reconciler.restores.context import LAST, STATE_DIR, RestoreContext
+from hasys.reconciler.restores.gate import POLL_SECONDS, PROGRESS_SECONDS, Gate
+from hasys.reconciler.restores.job import Job
+from hasys.restore.workspace import Workspace
+from hasys.util.waiting import Attempts
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.reconciler.components import Components
+
+CLEANUP_SECONDS = 30.0
+UNUSED_SECONDS = 3600.0
+"""The time without a request after which prepared data is deleted."""
+STOP_WAIT_SECONDS = 10.0
+"""The time that this agent may take to learn of a stop that the leader has confirmed."""
+_FINAL_PHASES = ("", "Restored", "Failed", "Cancelled")
+_Result = TypeVar("_Result")
+
+
+class RestoreService:
+    """The restores of all groups on this node."""
+
+    def __init__(self, agent: Components) -> None:
+        self._agent = agent
+        self._groups: dict[str, GroupRestores] = {}
+
+    def _get(self, group: str) -> GroupRestores:
+        if group not in self._groups:
+            self._groups[group] = GroupRestores(RestoreContext(self._agent, group))
+        return self._groups[group]
+
+    def get_gate(self, group: str) -> Gate:
+        return self._get(group).gate
+
+    @property
+    def handlers(self) -> Handlers:
+        methods: Handlers = {
+            restore_steps.prepare: GroupRestores.prepare,
+            restore_steps.back_up_present: GroupRestores.back_up_present,
+            restore_steps.arm: GroupRestores.arm,
+            restore_steps.restore_files: GroupRestores.restore_files,
+            restore_steps.cancel: GroupRestores.cancel,
+            restore_steps.read_outcome: GroupRestores.read_outcome,
+        }
+        return {step: partial(self._handle, method) for step, method in methods.items()}
+
+    async def _handle(self, method: Callable[..., Awaitable[object]], group: str, *arguments: object) -> object:
+        if group not in self._agent.cache.groups:
+            raise Refused(msg("placement.group_not_found", "group {group} does not exist", group=group))
+        try:
+            return await method(self._get(group), *arguments)
+        except OSError as e:
+            raise Refused(str(e)) from None
+
+    async def run(self) -> None:
+        with suppress(OSError):
+            async for directory in anyio.Path(self._agent.config.data_dir, STATE_DIR).iterdir():
+                self._get(directory.name).discard_at = 0.0  # An earlier agent may have left staged data.
+        while True:
+            await anyio.sleep(CLEANUP_SECONDS)
+            for name, restores in list(self._groups.items()):
+                if name in self._agent.cache.groups:
+                    restores.clean_up()
+                elif self._agent.cache.synced:
+                    del self._groups[name]
+
+
+class GroupRestores:
+    """The handlers of :mod:`hasys.api.schema.node_steps.restore_steps` for one group."""
+
+    def __init__(self, context: RestoreContext) -> None:
+        self._context, self.gate = context, Gate(context)
+        self.discard_at = math.inf
+        """The time at which the staged data counts as unused."""
+        self._prepared: Source | None = None
+        self._backup: Job[Source] | None = None
+
+    async def prepare(self, source: Source) -> Prepared | Progress:
+        return await self._request(source, partial(self._prepare, source))
+
+    async def _prepare(self, source: Source) -> Prepared:
+        context, copies = self._context, self._context.copies()
+        is_current = context.agent.node in context.group.status.directories.members and not context.status.unfinished
+        context.report("Fetching", source)
+        try:
+            copy = await copies.obtain(source, time.time() if is_current else None)
+            prepared = Prepared(await copies.call(Workspace.can_keep, copy), copy.notes)
+        except HasysError as error:
+            context.report("Failed", source, problem=str(error))
+            await copies.call(Workspace.discard)
+            raise
+        self._prepared = source
+        context.report("Prepared", source)
+        return prepared
+
+    async def back_up_present(self, restore_id: str, source: Source) -> Source | Progress:
+        async def back_up() -> Source:
+            backups = self._context.agent.services[BACKUPS]
+            labels = {"restores": source.backup} if source.backup else {}
+            snapshot = await backups.back_up(self._context.name, reason=UNDO, labels=labels)
+            return Source(snapshot.time, snapshot.id)
+
+        if self._backup is None or self._backup.key != restore_id:
+            self._backup = Job(self._context.agent.tasks, back_up, restore_id)
+        job = self._backup
+        return job.result() if await job.wait(WAIT_SECONDS) else Progress(0)
+
+    async def arm(self, marker: Marker) -> None:
+        if not marker.database:  # The commit of a database's restore has the same check.
+            await self._require_stopped()
+        if self._prepared != marker.source:
+            raise Refused(
+                msg("postgresql_restore.not_prepared", "the recovered data was discarded; repeat the restore")
+            )
+        await self.gate.arm(marker)
+
+    async def _require_stopped(self) -> None:
+        name = self._context.name
+        async for _ in Attempts(STOP_WAIT_SECONDS, POLL_SECONDS):
+            if (group := self._context.agent.groups.get(name)) is not None and group.is_stopped:
+                return
+        raise Refused(msg("postgresql_restore.group_started", "{group} was started during the restore", group=name))
+
+    async def restore_files(self, backup: str, paths: tuple[str, ...], out: str) -> RestoredFiles | Progress:
+        copies = self._context.copies()
+        work = partial(copies.export, backup, paths, out) if out else partial(self._put_back, backup, paths)
+        return await self._request((backup, paths, out), work)
+
+    async def _put_back(self, backup: str, paths: tuple[str, ...]) -> RestoredFiles:
+        context, copies = self._context, self._context.copies()
+        if not all(path in mount.mount_points(path) for path in copies.paths):
+            raise not_mounted_error(context.name, context.agent.node)
+        try:
+            result = await copies.put_back(backup, paths)
+        finally:
+            await copies.call(Workspace.discard)
+        cause = msg("data_restore.files_cause", "files from backup {id}: {count}", id=backup[:8], count=result.restored)
+        context.record_event("FilesRestored", cause)
+        return result
+
+    async def cancel(self) -> bool:
+        context, job = self._context, self._context.job
+        if self.gate.is_busy:
+            raise too_late_error(context.name)
+        is_pending = context.status.node == context.agent.node and context.status.phase not in _FINAL_PHASES
+        was_working = job is not None and job.is_running and job.key is not None
+        await self.gate.arm(None)
+        if job is not None:
+            await job.cancel_and_wait()
+        if is_pending:
+            context.report("Cancelled")
+        if self.discard_at < math.inf and not self.gate.is_busy:
+            await self._discard().wait(WAIT_SECONDS)
+        return is_pending or was_working
+
+    async def read_outcome(self) -> Outcome:
+        return Outcome(await self._context.read(LAST), self._context.problem, await self._context.list_kept())
+
+    async def _request(self, key: object, work: Callable[[], Awaitable[_Result]]) -> _Result | Progress:
+        """Start the work unless an earlier request with the same key has, and wait a while for its result."""
+        context = self._context
+        if context.job is not None and context.job.key is None:
+            await context.job.cancel_and_wait()
+        is_recent = anyio.current_time() < self.discard_at - UNUSED_SECONDS + 2 * WAIT_SECONDS
+        if context.job is None or context.job.key != key or not (context.job.is_running or is_recent):
+            if self.gate.is_busy or (context.job is not None and context.job.is_running):
+                raise Refused(
+                    msg(
+                        "data_restore.busy",
+                        "another restore is running; wait for it, or run 'hasys data restore {group} --cancel'",
+                        group=context.name,
+                    )
+                )
+            self._prepared, context.job = None, Job(context.agent.tasks, work, key)
+        job: Job[_Result] = context.job
+        self.discard_at = anyio.current_time() + UNUSED_SECONDS
+        for _ in range(round(WAIT_SECONDS / PROGRESS_SECONDS)):
+            if await job.wait(PROGRESS_SECONDS):
+                job.key = None
+                return job.result()
+            if isinstance(key, Source) and not context.problem:
+                context.report("Fetching", key, percent=context.copies().percent)
+        return Progress(context.copies().percent)
+
+    def clean_up(self) -> None:
+        """Delete unused data and end an outdated status, once the running service shows that no marker is left."""
+        context, agent, status = self._context, self._context.agent, self._context.status
+        if context.job is not None and context.job.is_running:
+            return
+        local = agent.groups.get(context.name)
+        is_serving_here = local is not None and local.local_phase is Phase.RUNNING
+        is_serving = is_serving_here or (context.group.status.phase == Phase.RUNNING and not agent.cache.stale)
+        if self.gate.is_busy or not is_serving:
+            return
+        if anyio.current_time() >= self.discard_at:
+            self._discard()
+        is_orphaned = (
+            self._prepared is None
+            if status.node == agent.node
+            else is_serving_here and agent.cache.nodes.get(status.node, pb.Node()).status.state == NodeState.LOST
+        )
+        if (status.unfinished and is_serving_here) or (status.phase not in _FINAL_PHASES and is_orphaned):
+            context.report("Failed", marker=Marker("", "", Source(), phase=ABANDONED), problem=interrupted_message())
+
+    def _discard(self) -> Job[None]:
+        self._prepared, self.discard_at = None, math.inf
+        return self._context.discard_in_background()
