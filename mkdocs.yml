@@ -131,6 +131,7 @@ nav:
           - guides/console-menu.md
           - guides/maintenance.md
           - guides/upgrade.md
+          - guides/data-restore.md
           - guides/backup.md
           - guides/certificates.md
           - guides/access-control.md
@@ -314,12 +315,14 @@ nav:
           - development/decisions/0091-progress-instead-of-duration.md
           - development/decisions/0092-resuming-long-work.md
           - development/decisions/0094-scheduled-backups.md
+          - development/decisions/0095-restore-in-place.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
       - ko/first-database.md
       - ko/daily-operation.md
       - ko/troubleshooting.md
+      - ko/data-restore.md
       - ko/disaster-recovery.md
       - ko/web-manager.md
       - ko/manager-high-availability.md

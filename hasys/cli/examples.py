@@ -118,6 +118,11 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys data backup shop",
     ],
     "data backups": ["hasys data backups shop", "hasys data backups shop /srv/shop --time 09:00"],
+    "data restore": [
+        "hasys data restore shop",
+        "hasys data restore shop /srv/shop/prices.ods --time 09:00",
+        "hasys data restore shop --undo",
+    ],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
     "postgresql config show": ["hasys postgresql config show db", "hasys postgresql config show db --overrides"],
     "postgresql config set": [

@@ -34,6 +34,7 @@ from hasys.cli.output.printing import (
     styled_state,
 )
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
+from hasys.cli.output.restore_summary import summarize_restore
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -366,6 +367,7 @@ def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> s
         if group.HasField("drill") and not repeats_proof(group)
         else "",
         format_overdue_drill(group.name) if group.drill_overdue else "",
+        *summarize_restore(group),
         *summarize_backups(group.backup, time_formatter),
     ]
     return "; ".join(

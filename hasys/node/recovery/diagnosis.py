@@ -247,6 +247,8 @@ class _Diagnosis:
         if holder.state != "Lost" and self._is_left_alone(group):
             return
         plan.findings.append(_describe(group))
+        if group.restore.unfinished and group.restore.problem not in group.reason:
+            plan.findings.append(get_prose(group.restore, "problem"))
         subject = (group.name, "") if group.maintenance else ("", holder.name)
         if group.in_maintenance and holder.state != "Lost" and self._propose(Step(Action.END_MAINTENANCE, *subject)):
             return

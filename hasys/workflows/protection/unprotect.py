@@ -152,6 +152,14 @@ async def _undo_installation(cluster: Client, undo: rollback.Undo, on_progress: 
 def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
     """Return the node that has the group's current data. Raises :class:`Refused` if no single node is known to."""
     status, nodes = group.status, [node.name for node in sorted(group.spec.nodes, key=lambda node: -node.priority)]
+    if status.restore.unfinished:  # Nothing would keep systemd from starting the service on mixed files.
+        raise Refused(
+            msg(
+                "unprotect.restore_unfinished",
+                "a restore of {group} is unfinished; get the group running first (see 'hasys status {group}')",
+                group=group.metadata.name,
+            )
+        )
     if len(nodes) == 1:
         return nodes[0]
     view = group_of(group, {ref_of(obj): obj for obj in resources})

@@ -6,7 +6,7 @@ import importlib
 
 import click
 
-SUBCOMMANDS = ("backup", "backups")
+SUBCOMMANDS = ("backup", "backups", "restore")
 """The modules of this package that define a command of the same name."""
 
 

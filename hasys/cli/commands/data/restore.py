@@ -1,0 +1,309 @@
+"""The ``hasys data restore`` command."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+
+import click
+
+from hasys.api.schema.group_backups import owner_of
+from hasys.cli.cluster_connection import run_even_alone
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.postgresql.restore import restore as restore_database
+from hasys.cli.interrupts import multi_step
+from hasys.cli.name_completion import DATABASE, NODE
+from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.time_arguments import TimeParam
+from hasys.model.coded_messages import msg
+from hasys.model.data_restore import Source, not_mounted_error
+from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.output_decoding import decode_output
+from hasys.model.protected_paths import is_within
+from hasys.model.snapshots import Snapshot, select_snapshot
+from hasys.node.config_discovery import load_local_config
+from hasys.workflows.restores import execution, planning
+from hasys.workflows.restores.planning import Plan, Subject
+
+
+@dataclass(frozen=True, slots=True)
+class _Options:
+    """The options that all kinds of restore share."""
+
+    time: datetime | None
+    backup: str
+    latest: bool
+    node: str
+    accept_loss: bool
+    dry_run: bool
+    yes: bool
+
+    @property
+    def has_choice(self) -> bool:
+        return bool(self.time or self.backup or self.latest)
+
+
+@click.command(short_help="Restore files or a whole group from a backup.")
+@click.argument("group", type=DATABASE)
+@click.argument("paths", nargs=-1, metavar="[PATH]...")
+@click.option("--time", type=TimeParam(future=False), metavar="TIME",
+              help="Return to this time, such as '2030-01-31 14:05:30', 14:05 or 10m.")  # fmt: skip
+@click.option("--backup", default="", metavar="ID", help="Restore this backup. 'hasys data backups' lists them.")
+@click.option("--latest", is_flag=True, help="Restore the newest backup.")
+@click.option("--out", default="", metavar="DIR", help="Copy the files to this new directory, and change nothing else.")
+@click.option("--undo", is_flag=True, help="Return to the data that the last restore of the whole group replaced.")
+@click.option("--cancel", is_flag=True, help="Cancel a restore that has not changed any data yet.")
+@click.option("--on", "node", type=NODE, default="", metavar="NODE",
+              help="Node to restore on. Default: the Active, or with --out this machine.")  # fmt: skip
+@click.option("--accept-loss", is_flag=True, help="Restore although no node with an in-sync replica is available.")
+@click.option("--dry-run", is_flag=True, help="Show what would be restored.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@context_option
+def restore(
+    group: str,
+    paths: tuple[str, ...],
+    time: datetime | None,
+    backup: str,
+    latest: bool,
+    out: str,
+    undo: bool,
+    cancel: bool,
+    node: str,
+    accept_loss: bool,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Restore the data of GROUP from a backup (administrators only).
+
+    With PATH, those files and directories are put back while the service runs. Without it, the backup is fetched and
+    verified, and then the group is stopped and started with exactly that data. Whatever is replaced goes to the
+    quarantine. Without --time, --backup or --latest, the command proposes a backup.
+    """
+    options = _Options(time, backup, latest, node, accept_loss, dry_run, yes)
+    is_ambiguous = sum(map(bool, (time or backup, latest, undo, cancel))) > 1
+    if is_ambiguous or ((undo or cancel) and (paths or out)) or (cancel and dry_run):
+        raise click.UsageError(
+            msg(
+                "cli_data_restore.conflict",
+                "these options exclude each other; choose one backup, or only --undo or --cancel",
+            )
+        )
+    _refuse_empty_values(paths)
+    subject = run_even_alone(lambda cluster: planning.load_subject(cluster, group.partition("/")[0]))
+    if cancel:
+        _cancel(subject)
+    elif "/" in group or (subject.databases and not subject.paths):
+        _restore_database(group, options, undo=undo, wants_files=bool(paths or out))
+    elif not subject.paths:
+        raise Refused(msg("cli_data_restore.no_data", "{group} has no replicated directory or database", group=group))
+    elif undo:
+        _restore_group(
+            run_even_alone(lambda cluster: planning.plan_undo(cluster, subject, node, accept_loss=accept_loss)), options
+        )
+    elif paths or out:
+        _restore_files(subject, tuple(map(_absolute, paths)), out and _absolute(out), options)
+    else:
+        snapshot = _choose_snapshot(subject, subject.choose_node(node), options)
+        until = time.timestamp() if time else 0.0
+        _restore_group(planning.plan_restore(subject, snapshot, until, node, accept_loss=accept_loss), options)
+
+
+def _refuse_empty_values(paths: tuple[str, ...]) -> None:
+    """Keep an unset variable in a script from turning a copy into a restore in place."""
+    context = click.get_current_context()
+    is_out_given = context.get_parameter_source("out") is click.core.ParameterSource.COMMANDLINE
+    if "" in paths or (is_out_given and not context.params["out"]):
+        raise click.UsageError(msg("cli_data_restore.empty_path", "a path is empty"))
+
+
+def _absolute(path: str) -> str:
+    return "/" + posixpath.abspath(path).lstrip("/")
+
+
+def _restore_database(name: str, options: _Options, *, undo: bool, wants_files: bool) -> None:
+    if wants_files:
+        raise Refused(
+            msg(
+                "cli_data_restore.database_copy",
+                "a PostgreSQL database is restored as a whole; for a copy to query, run "
+                "'hasys drill {group} --from-backup --for 2h'",
+                group=name.partition("/")[0],
+            )
+        )
+    if undo or not (options.time or options.latest):
+        raise Refused(
+            msg(
+                "cli_data_restore.database_time",
+                "a PostgreSQL database can return to any time, including one before an earlier restore; give it with "
+                "--time, or use --latest",
+            )
+        )
+    click.get_current_context().invoke(restore_database, group=name, **asdict(options))
+
+
+def _choose_snapshot(subject: Subject, node: str, options: _Options) -> Snapshot:
+    time = options.time.timestamp() if options.time else None
+    if options.time and options.time > datetime.now(UTC):
+        raise Refused(msg("postgresql_restore.future", "{target} is in the future", target=options.time.isoformat()))
+    snapshots = run_even_alone(lambda cluster: planning.read_snapshots(cluster, subject, node))
+    chosen = select_snapshot(snapshots, backup_id=options.backup, time=time, owner=owner_of(subject.group))
+    if time is not None and int(chosen.time) > time:
+        raise Refused(msg("cli_data_restore.backup_too_new", "{backup} is newer than --time", backup=_describe(chosen)))
+    history = [item for item in snapshots if item.owner == chosen.owner]
+    intact = planning.find_last_before_mass_change(history, subject.group.status.restore.undo_time.seconds)
+    if intact is not None and intact.time < chosen.time:
+        _warn(
+            msg(
+                "cli_data_restore.mass_change",
+                "unusually many files changed after {backup}, so later backups may contain damage",
+                backup=_describe(intact),
+            )
+        )
+        chosen = chosen if options.has_choice else intact
+    if options.yes and not (options.has_choice or options.dry_run):
+        raise click.UsageError(
+            msg(
+                "cli_data_restore.needs_choice",
+                "with --yes, choose the backup yourself, for example with --backup {id}",
+                id=chosen.short_id,
+            )
+        )
+    return chosen
+
+
+def _restore_group(plan: Plan, options: _Options) -> None:
+    group = plan.subject.name
+    _print_plan(plan)
+    if not _confirm(options):
+        return
+    job = execution.GroupRestore(plan, echo)
+    with _advising_on_interruption(group):
+        run_even_alone(job.prepare)
+        with multi_step(on_hangup="finish"):
+            node = run_even_alone(job.install)
+            echo(
+                msg(
+                    "cli_data_restore.restored",
+                    "{group} is restored and runs on {node}; to return to the previous data, run "
+                    "'hasys data restore {group} --undo'",
+                    group=group,
+                    node=node,
+                )
+            )
+
+
+def _print_plan(plan: Plan) -> None:
+    echo(
+        msg("cli_data_restore.plan", "Restore on {node} from {source}:", node=plan.node, source=_describe(plan.source))
+    )
+    for path in plan.paths:
+        click.echo(f"  {path}")
+    if plan.database is not None:
+        click.echo(f"  PostgreSQL/{plan.database.database.key[1]} ({plan.database.target.time})")
+    echo(
+        msg(
+            "cli_data_restore.plan_group",
+            "All later changes are reverted. {group} is stopped while its present data is copied to the quarantine and "
+            "replaced, and is then started. The node needs room for up to two more copies of the data.",
+            group=plan.subject.name,
+        )
+    )
+    for warning in plan.warnings:
+        _warn(warning)
+
+
+def _restore_files(subject: Subject, paths: tuple[str, ...], out: str, options: _Options) -> None:
+    node = subject.choose_node(options.node or (_find_local_node(subject) if out else subject.active))
+    for path in () if out else paths:
+        if not any(is_within(path, directory) for directory in subject.paths):
+            raise Refused(
+                msg(
+                    "cli_data_restore.outside",
+                    "{path} is in none of the directories of {group}: {names}",
+                    path=_display(path),
+                    group=subject.name,
+                    names=", ".join(subject.paths),
+                )
+            )
+    if not out and (node != subject.active or subject.is_unfinished):
+        raise not_mounted_error(subject.name, node)
+    snapshot = _choose_snapshot(subject, node, options)
+    echo(msg("cli_data_restore.plan", "Restore on {node} from {source}:", node=node, source=_describe(snapshot)))
+    for path in paths or snapshot.directories:
+        click.echo(_display(f"  {path} -> {out}{path}" if out else f"  {path}"))
+    if not out:
+        echo(
+            msg(
+                "cli_data_restore.plan_files",
+                "Present versions that differ go to the quarantine. No other file is deleted.",
+            )
+        )
+    if options.dry_run or not (out or _confirm(options)):
+        return
+    with _advising_on_interruption(subject.name):
+        result = run_even_alone(
+            lambda cluster: execution.restore_files(cluster, subject.name, node, snapshot.id, paths, out)
+        )
+    echo(msg("cli_data_restore.files_restored", "files restored: {count}", count=result.restored))
+    if result.quarantined:
+        echo(
+            msg(
+                "cli_data_restore.files_kept",
+                "previous versions kept: {count}; run 'hasys quarantine list' on {node}",
+                count=result.quarantined,
+                node=node,
+            )
+        )
+
+
+def _find_local_node(subject: Subject) -> str:
+    with suppress(HasysError, OSError):
+        if (name := load_local_config().name) in subject.reachable:
+            return name
+    return ""
+
+
+def _cancel(subject: Subject) -> None:
+    if nodes := run_even_alone(lambda cluster: execution.cancel_restore(cluster, subject)):
+        echo(msg("cli_restore_database.cancelled", "cancelled the restore on {names}", names=", ".join(nodes)))
+    else:
+        echo(msg("cli_restore_database.nothing_to_cancel", "{group} has no unfinished restore", group=subject.name))
+    if subject.group.status.assignment.stopped:
+        echo(msg("local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=subject.name))
+
+
+def _confirm(options: _Options) -> bool:
+    question = translate(msg("cli_data_restore.confirm", "Restore?"))
+    return not options.dry_run and (options.yes or click.confirm(question, abort=True))
+
+
+@contextmanager
+def _advising_on_interruption(group: str) -> Iterator[None]:
+    try:
+        yield
+    except (KeyboardInterrupt, TimedOut, Unavailable, Unknown):
+        warn(
+            msg(
+                "cli_data_restore.interrupted",
+                "the restore may be continuing; 'hasys status' shows its state, and "
+                "'hasys data restore {group} --cancel' ends it unless data is already being replaced",
+                group=group,
+            )
+        )
+        raise
+
+
+def _describe(source: Source | Snapshot) -> str:
+    return (source if isinstance(source, Source) else Source(source.time, source.id)).describe(None)
+
+
+def _display(path: str) -> str:
+    return decode_output(os.fsencode(path))
+
+
+def _warn(text: str) -> None:
+    warn(msg("cli_member.warning", "warning: {message}", message=text))

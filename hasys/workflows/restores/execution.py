@@ -1,0 +1,289 @@
+"""Restore a group in place: prepare one node, stop the group, and start it there. The agent does the rest."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, TypeVar
+
+from hasys.api.schema.node_steps import restore_steps
+from hasys.api.schema.node_steps.base import StepCall
+from hasys.api.schema.prose_fields import get_prose
+from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
+from hasys.model.data_restore import (
+    Marker,
+    Prepared,
+    Progress,
+    RestoredFiles,
+    Source,
+    describe_activity,
+    interrupted_message,
+    too_late_error,
+)
+from hasys.model.errors import Refused, TimedOut
+from hasys.model.placement_records import Phase
+from hasys.model.postgresql_restore import RecoveryResult
+from hasys.model.snapshots import format_time, select_snapshot
+from hasys.util.waiting import Attempts, timed_out
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import call_step
+from hasys.workflows.operations import OperationFailed, run_operation
+from hasys.workflows.postgresql.restore import OPERATION_TIMEOUT_SECONDS, POLL_SECONDS, cancel_restores
+from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.resource_progress import watching_progress
+from hasys.workflows.restores.planning import COMMAND, Plan, Subject, load_subject, plan_restore, read_snapshots
+from hasys.workflows.tracking import dismiss, track_command
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+OPTIONAL_BACKUP_SECONDS = 300.0
+"""The time by which a backup of the damaged data may delay a restore that also keeps that data in the quarantine."""
+STOP_RETRY_SECONDS = 60.0
+_Result = TypeVar("_Result")
+_Operation = pb.OperationSpec
+
+
+class GroupRestore:
+    """Carries out a plan. Both methods can be repeated, and raise ``HasysError``."""
+
+    def __init__(self, plan: Plan, on_progress: ProgressCallback = ignore_progress) -> None:
+        self._plan, self._group, self._on_progress = plan, plan.subject.name, on_progress
+        self._needs_exact_backup = False
+        self._previous = Source()
+        self._recovery: RecoveryResult | None = None
+
+    async def prepare(self, cluster: Client, *, backs_up: bool = True) -> None:
+        """Do everything that can fail because of the repository, while the service still runs."""
+        plan = self._plan
+        if plan.subject.is_unfinished:  # The service is down, and the attempts to finish would get in the way.
+            await self._run(cluster, _Operation(type=_Operation.Stop))
+        self._on_progress(
+            msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node)
+        )
+        prepared: Prepared = await _request(
+            cluster, plan.node, restore_steps.prepare(self._group, plan.source), self._on_fetch
+        )
+        for note in prepared.notes:
+            self._on_progress(note)
+        if plan.database is not None:
+            self._recovery = await plan.database.prepare(cluster)
+        if plan.subject.is_unfinished:
+            return
+        self._needs_exact_backup = not prepared.can_keep
+        if self._needs_exact_backup:  # The one after the stop then takes little time.
+            await self._back_up_for_lack_of_space(cluster, "before")
+        elif backs_up and plan.subject.group.spec.HasField("backup"):
+            try:
+                self._previous = replace(await self._back_up(cluster, "before", OPTIONAL_BACKUP_SECONDS), time=0.0)
+            except (Refused, TimedOut) as error:
+                self._on_progress(
+                    msg(
+                        "data_restore.only_local_copy",
+                        "warning: only {node} will keep the present data, because its backup failed: {error}",
+                        node=plan.node,
+                        error=error,
+                    )
+                )
+
+    async def install(self, cluster: Client) -> str:
+        """Replace the data, and return the node on which the group then runs."""
+        plan, subject = self._plan, await load_subject(cluster, self._group)
+        if subject.active in subject.reachable and await self._is_done_on(cluster, subject.active):
+            return subject.active
+        self._on_progress(
+            msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
+        )
+        if plan.database is not None and self._recovery is not None:
+            await self._arm(cluster, subject, stops=self._needs_exact_backup)
+            await plan.database.install(cluster, self._recovery)
+            return await self._confirm(cluster, "")
+        async with AsyncExitStack() as stack:
+            if subject.has_leader:
+                await stack.enter_async_context(
+                    track_command(cluster, self._group, COMMAND, self._format_command_line())
+                )
+            await self._arm(cluster, subject, stops=True)
+            failure = await self._start(cluster, subject)
+        return await self._confirm(cluster, failure)
+
+    def _on_fetch(self, percent: int) -> None:
+        self._on_progress(describe_activity("Fetching", percent))
+
+    def _format_command_line(self) -> str:
+        source = self._plan.source
+        options = ["--undo" if source.copy else f"--backup={source.backup[:8]}"]
+        options += [f"--time={format_time(source.until)}"] if source.until else []
+        return " ".join([COMMAND, self._group, *options, *["--accept-loss"] * self._plan.accept_loss])
+
+    async def _back_up(self, cluster: Client, stage: str, timeout: float) -> Source:
+        plan, subject = self._plan, await load_subject(cluster, self._group)
+        usual = subject.group.status.backup.node  # It has a clone already.
+        call = restore_steps.back_up_present(self._group, f"{plan.id}-{stage}", plan.source)
+        self._on_progress(msg("data_restore.backing_up", "backing up the present data"))
+        return await _request(cluster, usual if subject.is_in_sync(usual) else plan.node, call, timeout=timeout)
+
+    async def _back_up_for_lack_of_space(self, cluster: Client, stage: str) -> Source:
+        try:
+            return await self._back_up(cluster, stage, math.inf)
+        except Refused as error:
+            raise Refused(
+                msg(
+                    "data_restore.cannot_keep",
+                    "the present data fits neither on {node} nor into the repository; make room in either: {error}",
+                    node=self._plan.node,
+                    error=error,
+                )
+            ) from None
+
+    async def _arm(self, cluster: Client, before: Subject, *, stops: bool) -> None:
+        plan = self._plan
+        if stops:
+            await self._run(cluster, _Operation(type=_Operation.Stop))
+        try:
+            if self._needs_exact_backup:
+                self._previous = await self._back_up_for_lack_of_space(
+                    cluster, f"stopped-{before.group.status.assignment.epoch}"
+                )
+            marker = Marker(plan.id, plan.node, plan.source, self._previous)
+            if plan.database is not None:
+                marker = replace(
+                    marker, database=plan.database.database.key[1], database_time=plan.database.target.time
+                )
+            await call_step(cluster, plan.node, restore_steps.arm(self._group, marker), COMMAND)
+        except Refused as error:
+            await self._give_up(cluster, before)
+            raise self._not_restored_error(error) from None
+
+    async def _start(self, cluster: Client, before: Subject) -> str:
+        """Start the group on the prepared node, and return why it is not running there, if it is not."""
+        node, failure = self._plan.node, ""
+        forced = _Operation(type=_Operation.Failover, node=node, force=True, accept_loss=True)
+        for spec in (_Operation(type=_Operation.Start, node=node), *[forced] * self._plan.accept_loss):
+            try:
+                await self._run(cluster, spec)
+            except OperationFailed as error:
+                failure = str(error)
+                if not (await load_subject(cluster, self._group)).group.status.assignment.stopped:
+                    return failure
+            else:
+                return ""
+        await self._give_up(cluster, before)
+        return failure
+
+    async def _give_up(self, cluster: Client, before: Subject) -> None:
+        """Withdraw the restore, and return the group to its earlier state."""
+        with suppress(Refused):
+            if self._plan.node in (await load_subject(cluster, self._group)).reachable:
+                await call_step(cluster, self._plan.node, restore_steps.cancel(self._group), COMMAND)
+        with suppress(Refused):
+            if before.active:
+                await self._run(cluster, _Operation(type=_Operation.Start))
+
+    async def _confirm(self, cluster: Client, failure: str) -> str:
+        """Follow the group through any failover, and raise ``Refused`` unless it runs with the restored data."""
+        attempts = Attempts(OPERATION_TIMEOUT_SECONDS, POLL_SECONDS)
+        async with watching_progress(
+            cluster,
+            OPERATION_TIMEOUT_SECONDS,
+            [self._group],
+            lambda: attempts.end_in(OPERATION_TIMEOUT_SECONDS),
+            on_progress=self._on_progress,
+        ):
+            async for _ in attempts:
+                subject = await load_subject(cluster, self._group)
+                if subject.group.status.phase not in (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER):
+                    break
+        failure, problem = failure or get_prose(subject.group.status, "reason"), ""
+        for node in (name for name in dict.fromkeys((subject.active, self._plan.node)) if name in subject.reachable):
+            outcome = await call_step(cluster, node, restore_steps.read_outcome(self._group), COMMAND)
+            problem = problem or outcome.problem
+            if outcome.has_finished(self._plan.id) and subject.is_serving:
+                return subject.active
+            if outcome.has_finished(self._plan.id):
+                raise Refused(
+                    msg(
+                        "data_restore.start_failed",
+                        "the data is restored, but {group} did not start: {error}",
+                        group=self._group,
+                        error=failure,
+                    )
+                )
+        raise self._not_restored_error(problem or failure or interrupted_message())
+
+    async def _is_done_on(self, cluster: Client, node: str) -> bool:
+        return (await call_step(cluster, node, restore_steps.read_outcome(self._group), COMMAND)).has_finished(
+            self._plan.id
+        )
+
+    def _not_restored_error(self, error: object) -> Refused:
+        return Refused(msg("data_restore.not_restored", "the restore did not complete: {error}", error=error))
+
+    async def _run(self, cluster: Client, spec: pb.OperationSpec) -> None:
+        spec.group, spec.reason = self._group, COMMAND
+        # A group that fails on its damaged data keeps moving, and the leader refuses a stop during a move.
+        async for _ in Attempts(STOP_RETRY_SECONDS if spec.type == _Operation.Stop else 0, POLL_SECONDS):
+            status = (
+                await run_operation(cluster, spec, OPERATION_TIMEOUT_SECONDS, on_progress=self._on_progress)
+            ).status
+            if status.state == "Succeeded":
+                return
+        raise OperationFailed(get_prose(status, "message"))
+
+
+async def restore_group(
+    cluster: Client, group: str, backup: str, on_progress: ProgressCallback = ignore_progress
+) -> None:
+    """Fill the directories of a new group from a backup, and leave its databases alone. Raises ``HasysError``."""
+    subject = await load_subject(cluster, group)
+    subject = replace(
+        subject, resources=tuple(item for item in subject.resources if not isinstance(item, pb.PostgreSQL))
+    )
+    snapshot = select_snapshot(await read_snapshots(cluster, subject, subject.choose_node()), backup_id=backup)
+    restore = GroupRestore(plan_restore(subject, snapshot), on_progress)
+    await restore.prepare(cluster, backs_up=False)
+    await restore.install(cluster)
+
+
+async def restore_files(
+    cluster: Client, group: str, node: str, backup: str, paths: tuple[str, ...], out: str
+) -> RestoredFiles:
+    """Put files back on the Active ``node``, or copy them to its directory ``out``. Raises ``HasysError``."""
+    return await _request(cluster, node, restore_steps.restore_files(group, backup, paths, out))
+
+
+async def cancel_restore(cluster: Client, subject: Subject) -> list[str]:
+    """Discard a restore that has changed nothing, and return the nodes that had one. Raises ``HasysError``."""
+    if subject.is_unfinished:
+        raise too_late_error(subject.name)
+    nodes = set[str]()
+    for database in (
+        subject.databases if subject.has_leader else ()
+    ):  # First, or it would be restored without the files.
+        nodes.update(await cancel_restores(cluster, "/".join(database.key)))
+    for node in subject.reachable if subject.paths and subject.level >= cluster_level.BACKUPS else ():
+        if await call_step(cluster, node, restore_steps.cancel(subject.name), COMMAND):
+            nodes.add(node)
+    with suppress(Refused):  # A command that is still running now fails, and ends its record itself.
+        if subject.has_leader:
+            await dismiss(cluster, subject.name, COMMAND)
+    return sorted(nodes)
+
+
+async def _request(
+    cluster: Client,
+    node: str,
+    call: StepCall[_Result | Progress],
+    on_percent: Callable[[int], None] = lambda _: None,
+    timeout: float = math.inf,
+) -> _Result:
+    """Repeat a step until its work has ended. The node ends work that makes no progress."""
+    async for _ in Attempts(timeout, 0):
+        reply = await call_step(cluster, node, call, COMMAND)
+        if not isinstance(reply, Progress):
+            return reply
+        on_percent(reply.percent)
+    raise timed_out(timeout, node)

@@ -1,0 +1,276 @@
+"""Test ``hasys data restore`` on a cluster, by what the service sees each time that it starts."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from hasys.lab import database
+from hasys.lab.cluster import CommandFailed, application_manifest, group_manifest
+from hasys.lab.shell import until
+from hasys.model.data_restore import BEGUN, CHANGING
+from hasys.restore.marker import read_marker
+from hasys.util.files import read_or_empty
+from hasys.util.waiting import wait_until
+from tests.support.backups.lab import set_up_backups
+from tests.support.databases.restore import backed_up_database
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Cluster
+from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, SHOP_PRIORITIES, start_two_sites
+from tests.support.lab.replicated_directory import PATH, mount_node_disks
+from tests.support.messages import has_message
+
+pytestmark = pytest.mark.lab
+FILES = 200
+SERVICE = f"""
+import glob, signal, sys
+versions = [open(path).read() for path in glob.glob("{PATH}/page*")]
+with open(sys.argv[1], "a") as log:
+    print(len(versions), *sorted(set(versions)), file=log)
+sys.exit(1) if "dead" in versions else signal.pause()
+"""
+WRITE = f"""
+import os, sys
+for number in range({FILES}):
+    with open(f"{PATH}/page{{number:03}}", "w") as file:
+        file.write(sys.argv[1])
+    os.utime(file.name, (1, 1))
+"""
+
+
+class Site:
+    """A group with a backup of the version ``good``. Its service does not declare that it needs the directory."""
+
+    def __init__(self, cluster: Cluster, group: str = group_manifest("shop"), **spec: object) -> None:
+        self.cluster, self._log = cluster, cluster.lab.record.data / "starts"
+        directory = {
+            "metadata": {"name": "data", "group": "shop"},
+            "spec": {"path": PATH, "exclude": ["local"], **spec},
+        }
+        cluster.apply(
+            group
+            + application_manifest(
+                ["python3", "-c", SERVICE, str(self._log)], name="app", group="shop", extra={"after": []}
+            )
+            + f"---\n{json.dumps({'apiVersion': 'hasys/v1', 'kind': 'ReplicatedDirectory', **directory})}\n"
+        )
+        self.backups = set_up_backups(cluster, "shop")
+        until(self.starts, 30, "the first start")
+        self.good = self.backups.take(self.other(self.write("good"))).short_id
+        self._log.write_text("")
+
+    def other(self, node: str) -> str:
+        return next(name for name in self.cluster.nodes if name != node)
+
+    def write(self, version: str) -> str:
+        """Overwrite every file, keeping its size and time, and return the Active."""
+        active = self.cluster.wait_redundant("shop", 60)
+        self.cluster.machine(active).run("python3", "-c", WRITE, version)
+        self.cluster.machine(self.other(active)).run("true")  # This syncs its disk.
+        return active
+
+    def starts(self) -> list[str]:
+        return read_or_empty(self._log).decode().splitlines()
+
+    def expect_start(self, *versions: str) -> None:
+        until(self.starts, 90, "the service to start")
+        assert set(self.starts()) <= {f"{FILES} {version}" for version in versions}
+        self._log.write_text("")
+
+    def replica(self, node: str) -> Path:
+        return self.cluster.machine(node).disk / "srv"
+
+    def phase(self, node: str) -> str:
+        marker = read_marker(str(self.replica(node)))
+        return marker.phase if marker else ""
+
+    def is_restored(self, node: str, number: int) -> bool:
+        return read_or_empty(self.replica(node) / f"page{number:03}") == b"good"
+
+    def restore(self, *options: str) -> str:
+        return self.cluster.hasys("data", "restore", "shop", *options, timeout=120)
+
+    def expect_refusal(self, code: str, *options: str) -> None:
+        with pytest.raises(CommandFailed) as caught:
+            self.restore(*options)
+        assert has_message(str(caught.value), code)
+
+    @contextmanager
+    def restoring_until(self, condition: Callable[[], bool]) -> Iterator[None]:
+        """Run the block as soon as a restore has got that far. Then kill the command."""
+        argv = self.cluster.command("data", "restore", "shop", "--backup", self.good, "--yes")
+        client = self.cluster.lab.client
+        with subprocess.Popen(client.command(*argv)) as process:
+            try:
+                assert wait_until(condition, 90, 0.002)
+                yield
+            finally:
+                client.kill_all("restore")
+                process.kill()
+
+
+@contextmanager
+def running_site(policy: str = "", **spec: object) -> Iterator[Site]:
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab, witness=None, profile="fast", options=("--policy", policy)) if policy else Cluster(lab)
+        cluster.start()
+        mount_node_disks(cluster)
+        cluster.wait_ready()
+        yield Site(cluster, **spec)
+
+
+def test_files_a_copy_the_whole_group_and_its_undo() -> None:
+    with running_site() as site:
+        active = site.write("evil")
+        machine, standby = site.cluster.machine(active), site.other(active)
+        machine.run("touch", f"{PATH}/ransom-note", f"{PATH}/local/cache")
+
+        site.restore("--latest", "--out", str(machine.disk / "copy"), f"{PATH}/page001")
+        assert (machine.disk / "copy/srv/page001").read_text() == "good"
+
+        site.restore("--latest", "--yes")
+        site.expect_start("good")
+        assert site.is_restored(standby, FILES - 1)
+        assert not (site.replica(standby) / "ransom-note").exists()
+        assert (site.replica(active) / "local/cache").exists()
+
+        away = site.backups.path.rename(site.backups.path.with_name("away"))
+        site.restore("--undo", "--yes")
+        site.expect_start("evil")
+        away.rename(site.backups.path)
+
+        site.restore("--latest", "--yes", f"{PATH}/page001")
+        assert [site.is_restored(standby, number) for number in range(3)] == [False, True, False]
+        assert not site.starts()
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("cuts_both", [False, True], ids=["failover", "both"])
+def test_power_loss_at_each_step_never_starts_the_service_on_mixed_files(cuts_both: bool) -> None:
+    with running_site(writeMode="WriteBack" if cuts_both else "WriteThrough") as site:
+        steps: list[tuple[Callable[[str], bool], tuple[str, ...]]] = [
+            (lambda node: (site.replica(node) / ".hasys/restore-staged").exists(), ("evil",)),
+            (lambda node: site.phase(node) == BEGUN, ("evil", "good")),
+            (
+                lambda node: (site.replica(node) / ".hasys/restore-previous").exists() or site.phase(node) == CHANGING,
+                ("good",),
+            ),
+            (lambda node: site.is_restored(node, 20), ("good",)),
+            (lambda node: site.is_restored(node, FILES - 1) and site.phase(node) != CHANGING, ("good",)),
+        ]
+        for is_reached, versions in steps:
+            active = site.write("evil")
+            machines = [site.cluster.machine(node) for node in (active, *[site.other(active)] * cuts_both)]
+            with site.restoring_until(partial(is_reached, active)):
+                for machine in machines:
+                    (machine.cgroup / "cgroup.freeze").write_text("1")
+                for machine in machines:
+                    machine.power_off()
+            if not cuts_both:
+                site.cluster.wait_running("shop", site.other(active), 90)
+            site.cluster.restore(60)
+            site.cluster.wait_settled("shop", timeout=90)
+            site.expect_start(*versions)
+        site.restore("--undo", "--yes")
+        site.expect_start("evil")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(600)
+def test_lone_survivor_waits_for_the_repository_and_restores_without_a_leader() -> None:
+    with running_site("alone-allowed", bothMayWrite=True, standby="Hidden", onStartFailure="Continue") as site:
+        active = site.write("evil")
+        on_survivor = partial(site.cluster.on_node, site.other(active))
+        with site.restoring_until(partial(site.is_restored, active, 20)):
+            site.cluster.machine(active).power_off()
+            away = site.backups.path.rename(site.backups.path.with_name("away"))
+        until(lambda: "hasys data restore shop'" in on_survivor("status").stdout, 60, "the status to name the way out")
+        assert not site.starts()
+        away.rename(site.backups.path)
+        site.expect_start("good")
+        result = on_survivor("data", "restore", "shop", "--undo", "--yes")
+        assert not result.returncode, result.stderr
+        site.expect_start("evil")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(600)
+def test_damaged_repository_costs_no_downtime_and_a_failed_or_stopped_group_is_restored() -> None:
+    with running_site() as site:
+        active = site.write("dead")
+        data = (site.backups.path / "data").rename(site.backups.path / "away")
+        with pytest.raises(CommandFailed):
+            site.restore("--latest", "--yes")
+        assert (site.starts(), site.cluster.group("shop")["phase"]) == ([], "Running")
+        data.rename(site.backups.path / "data")
+        site.expect_refusal("data_restore.not_in_backup", "--latest", "--yes", f"{PATH}/absent")
+
+        site.cluster.machine(active).kill_all(str(site.cluster.lab.record.data / "starts"))
+        site.cluster.wait(
+            lambda status: status["groups"][0]["phase"] in ("Failed", "Blocked"), 120, "the group to fail"
+        )
+        site.restore("--latest", "--yes")
+        until(lambda: f"{FILES} good" in site.starts(), 30, "the restored service")
+        site.expect_start("dead", "good")
+
+        active = site.write("evil")
+        site.cluster.hasys("stop", "shop")
+        site.restore("--backup", site.good, "--yes", "--on", site.other(active))
+        site.expect_start("good")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(600)
+def test_site_whose_last_batch_fell_inside_a_restore_finishes_it() -> None:
+    with lab_or_skip() as lab:
+        site = Site(cluster := start_two_sites(lab), group_manifest("shop", SHOP_PRIORITIES))
+        active = site.write("evil")
+        with site.restoring_until(lambda: site.phase(active) == CHANGING and site.is_restored(active, 0)):
+            for pid in cluster.machine(active).processes():
+                if b"hasys.restore" in read_or_empty(Path(f"/proc/{pid}/cmdline")):
+                    os.kill(pid, signal.SIGSTOP)
+            until(lambda: site.phase("dr1") == CHANGING and site.is_restored("dr1", 0), 90, "a mixed batch")
+            for name in reversed(PRIMARY_SITE_MEMBERS):
+                lab.power_off(name)
+        config = str(cluster.folder / "dr1" / "node.yaml")
+        result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
+        assert not result.returncode, result.stderr
+        site.expect_start("good")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(900)
+@pytest.mark.skipif(not database.version(), reason="needs PostgreSQL: make databases")
+def test_database_and_files_are_restored_and_undone_together() -> None:
+    with backed_up_database("--full-every", "0s") as db:
+        cluster = db.cluster
+        mount_node_disks(cluster)
+        directory = {"metadata": {"name": "files", "group": "db"}, "spec": {"path": PATH}}
+        cluster.hasys("stop", "db", timeout=90)
+        cluster.apply(json.dumps({"apiVersion": "hasys/v1", "kind": "ReplicatedDirectory", **directory}))
+        backups = set_up_backups(cluster, "db")
+        until(lambda: not cluster.on_node("n1", "start", "db").returncode, 90, "the replicas to be reported")
+
+        def write(number: int) -> None:
+            cluster.machine(cluster.wait_redundant("db", 90)).run("sh", "-c", f"echo {number} >> {PATH}/rows")
+            db.sql(f"insert into t values ({number})")
+
+        def restore(*options: str) -> tuple[list[str], list[str]]:
+            cluster.hasys("data", "restore", "db", *options, "--yes", timeout=300)
+            files = cluster.machine(cluster.wait_running("db")).run("cat", f"{PATH}/rows")
+            return files.split(), db.sql("select n from t order by n")
+
+        write(1)
+        backups.take("n2")
+        write(2)
+        assert restore("--latest") == (["1"], ["1"])
+        assert restore("--undo") == (["1", "2"], ["1", "2"])
