@@ -103,6 +103,11 @@ static int can_write_without_reading(int fd, uint64_t offset, uint64_t size)
     return are_partial_pages_cached(fd, offset, size);
 }
 
+static PyObject *id_to_bytes(void *id)
+{
+    return PyBytes_FromStringAndSize(id, 16);
+}
+
 /* Apply a write like DiskStore.apply. Return 0 in an uncommon case; the call then had no effect that matters. */
 static int apply_write(Pipe *self, PyObject *session, const char *body, size_t size, uint64_t number)
 {
@@ -118,7 +123,7 @@ static int apply_write(Pipe *self, PyObject *session, const char *body, size_t s
         && pwrite_all((int)fd, body + WRITE_HEADER, size, (off_t)offset) == size) {
         PyObject *mtime = PyLong_FromLongLong((long long)get_be(body + 24, 8));
         result = mtime == NULL || PyDict_SetItem(PyTuple_GetItem(files, FILES_WRITTEN), node, mtime) < 0 ? -1
-               : notify_tree_watcher(files, "record_write", "(y#Ln)", body, (Py_ssize_t)16, (long long)offset,
+               : notify_tree_watcher(files, "record_write", "(O&Ln)", id_to_bytes, body, (long long)offset,
                                      (Py_ssize_t)size);
         if (result > 0 && set_int_attr(session, s_done, number) < 0)
             result = -1;
