@@ -13,8 +13,8 @@ from contextlib import suppress
 from hasys.directories.clone import disk_space, location
 from hasys.directories.paths import BACKUP_WORKSPACE
 
-RECLAIM_SECONDS = 4.0
-"""How long a change that lacks space waits for the removal. That is better than its failure."""
+RECLAIM_SECONDS, RECLAIM_STEPS = 4.0, 40
+"""How long changes that lack space wait for the removal in total, and how often they are repeated meanwhile."""
 SPARE_TICKS = 600
 """How long an Active keeps a clone although a Standby takes the backups. A switchover needs the disk first."""
 
@@ -27,13 +27,17 @@ class CloneKeeper:
         # The pools of the event loop cannot be waited for, because they start a queued job only while the loop runs.
         self._thread = futures.ThreadPoolExecutor(1, "clones")
         self._job: futures.Future[None] | None = None
-        self._is_cloning = self._has_reclaimed = False
+        self._is_cloning = False
+        self._reclaim: futures.Future[None] | None = None
+        self._steps_left = 0
         self._may_exist = self._exists()
         self._spare_ticks = 0
 
     def set_cloning(self, is_cloning: bool) -> None:
         """Record that a clone process has come or gone."""
-        self._is_cloning, self._may_exist, self._has_reclaimed, self._spare_ticks = is_cloning, True, False, 0
+        self._is_cloning, self._may_exist, self._spare_ticks = is_cloning, True, 0
+        if is_cloning:
+            self._reclaim = None
 
     def tick(self, *, has_backups: bool, is_spare: bool) -> None:
         """Check the clones. ``is_spare`` means that another node is expected to take the backups."""
@@ -45,11 +49,13 @@ class CloneKeeper:
 
     def reclaim_space(self) -> bool:
         """Remove the clones because a change has found no space, and return whether it should be repeated."""
-        if not self._may_exist or self._has_reclaimed or not self._exists():
+        if self._reclaim is None and self._may_exist and self._exists():
+            self._job = self._reclaim = self._thread.submit(self._remove_all)
+            self._steps_left = RECLAIM_STEPS
+        if self._reclaim is None or not self._steps_left:
             return False
-        self._has_reclaimed = True
-        self._job = self._thread.submit(self._remove_all)
-        futures.wait((self._job,), RECLAIM_SECONDS)
+        is_done = bool(futures.wait((self._reclaim,), RECLAIM_SECONDS / RECLAIM_STEPS).done)
+        self._steps_left = 0 if is_done else self._steps_left - 1
         return True
 
     def _exists(self) -> bool:

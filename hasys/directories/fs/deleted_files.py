@@ -61,18 +61,9 @@ def reclaim_space() -> bool:
 
 def with_reclaimed_space(change: Callable[..., T], *arguments: object) -> T:
     """Make a change, and repeat it if it may have lacked space or quota that could be reclaimed."""
-    try:
-        return change(*arguments)
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not reclaim_space():
-            raise
-    return _repeat(change, arguments)
-
-
-def _repeat(change: Callable[..., T], arguments: tuple[object, ...]) -> T:
-    try:
-        return change(*arguments)
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not any(free_space() for free_space in last_resorts):
-            raise
-    return change(*arguments)
+    while True:  # Each source of space is soon exhausted.
+        try:
+            return change(*arguments)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not reclaim_space():
+                raise
