@@ -24,6 +24,8 @@ REFLINK_BYTES = 4 << 20
 """A reflink locks the original while it handles each extent, so a large file is shared in ranges."""
 FILE_BACKLOG_BYTES, TOTAL_BACKLOG_BYTES = 8 << 20, 32 << 20
 """The unwritten data of one copy and of all copies. An fsync of the application may have to wait for it."""
+_COMPARED_BYTES = 128 << 10
+"""With larger units, scattered changes would rewrite most of a copy."""
 _MIN_PUNCH_BYTES = 64 << 10
 """Fewer zeros are written instead, because punching a hole may wait for the disk."""
 _FICLONERANGE, _CLONE_RANGE = 0x4020940D, Struct("=qQQQ")
@@ -88,7 +90,7 @@ class FileCopier:
         length = min(REFLINK_BYTES, size - offset)
         if self._has_reflinks and not self._is_urgent and _share(source, target, offset, length):
             return offset + length
-        length = min(BLOCK_BYTES, length)
+        length = min(BLOCK_BYTES if offset >= old_size else _COMPARED_BYTES, length)
         data = os.pread(source, length, offset)
         if offset >= old_size or data != os.pread(target, length, offset):
             self._write(target, data, offset, is_hole=offset >= old_size)
@@ -109,7 +111,6 @@ class FileCopier:
         if self._file_backlog >= FILE_BACKLOG_BYTES and not self._is_urgent:
             self._file_backlog = 0
             write_back(target)
-            os.posix_fadvise(target, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _share(source: int, target: int, offset: int, length: int) -> bool:
