@@ -132,6 +132,7 @@ class Agent(Components):
             config.run_dir,
             config.data_dir,
             self._load_backups,
+            lambda directories: self.services[DIRECTORY_REPLICAS].clone_for_drill(directories),
         )
         self._proofs = ProofDriller(node, cache, self._drills.run, self.store.report)
         self._inspections = Inspections(

@@ -45,6 +45,7 @@ ALLOWED_READERS = {
     "node/certificates/pki.py": "the validity period of a new certificate",
     "cli/commands/check.py": "the remaining validity of certificates",
     "cli/output/columns.py": "display of an object's age",
+    "directories/clone/passes.py": "comparison with file ctimes, and the time of a backup",
     "drill/clone.py": "whether a file has just changed, according to its timestamps",
     "reconciler/drills/backups.py": "display of the age of the restored data",
     "resources/postgresql/restore/restorer.py": "whether the time that a user wants to restore has come yet",

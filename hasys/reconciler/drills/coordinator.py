@@ -108,15 +108,18 @@ class DrillCoordinator:
         run_dir: Path,
         data_dir: Path,
         load_backups: Callable[[], Awaitable[FindSnapshot]] | None = None,
+        clone: Callable[[Mapping[str, str]], Awaitable[float | None]] | None = None,
     ) -> None:
         """Create the coordinator.
 
         ``freeze`` returns a context in which this node's replica of a group's directories does not change, and which
-        yields the age of the data. ``open_replica`` returns this node's replica of a database.
+        yields the age of the data. ``open_replica`` returns this node's replica of a database. ``clone`` clones
+        directories and returns that age, or None if an older worker leaves only the passes by ctime.
         """
         self._node, self._cache, self._freeze, self._open_replica = node, cache, freeze, open_replica
         self._cgroup = Cgroup(base_cgroup.path / DIRECTORY_NAME)
         self._directory = run_dir / DIRECTORY_NAME
+        self._clone = clone
         self._clone_list = data_dir / "drill.json"
         self._interrupted_message = msg(
             "agent.drill_killed", "the drill was interrupted because its processes on {node} were terminated", node=node
@@ -464,6 +467,8 @@ class DrillCoordinator:
 
         Most files are cloned while they may still change. Only the final pass runs with the replicas frozen.
         """
+        if self._clone is not None and (age := await self._clone(directories)) is not None:
+            return age
         async with self._spawn("clone", directories) as process:
             run_pass = _make_clone_pass_runner(process)
             await run_pass(ClonePass.ALL)
