@@ -1,4 +1,4 @@
-"""Where clones are stored, and how the one that backups keep is shown and removed.
+"""Where clones are stored, and how the one that backups keep is removed.
 
 Whoever uses or removes a clone holds the lock on its workspace. To reclaim a clone that is in use, remove ``WANTED``.
 """
@@ -25,16 +25,6 @@ WANTED = "wanted"
 COMPLETE = "complete"
 """This file exists only while the clone and its index agree on disk."""
 DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-
-
-def show_backup_clones(paths: Iterable[str]) -> None:
-    """Mount the clone of each directory read-only at the directory's own path. Raises ``OSError``.
-
-    The caller must have a mount namespace from which nothing propagates.
-    """
-    for path in paths:
-        standby_read_only_mount.unmount_in_namespace(path)
-        bind_mounts.bind_read_only(f"{path}/{BACKUP_SUBDIR}", path)
 
 
 def run_uncovered(path: str, job: Callable[[], T]) -> T:

@@ -77,12 +77,6 @@ def stop_propagation() -> None:
     _mount("", "/", _RECURSIVE | _PRIVATE)
 
 
-def bind_read_only(source: str, target: str) -> None:
-    """Mount a directory read-only, in a namespace that no other process uses yet. Raises ``OSError``."""
-    _mount(source, target, _BIND)
-    remount(target, readonly=True)
-
-
 def has_mount_setattr() -> bool:
     """Return whether mount_setattr(2) is available. The probe has invalid arguments and changes nothing."""
     try:

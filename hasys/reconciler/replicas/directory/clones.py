@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class BackupClone:
-    """The clones of a group. :func:`hasys.directories.clone.location.show_backup_clones` makes them visible."""
+    """The clones of a group, each in :data:`hasys.directories.clone.location.BACKUP_SUBDIR` of its path."""
 
     paths: tuple[str, ...]
     time: float

@@ -93,12 +93,6 @@ def test_only_changed_files_look_changed_and_a_drill_changes_none(pair: Environm
     assert identify(clone / "www/page") != page
     assert ((clone / "sparse").stat().st_blocks, os.listxattr(clone / "sparse")) == (0, [])
 
-    def read_as_restic() -> tuple[list[str], bool]:
-        location.show_backup_clones([str(n2.path)])
-        return sorted(os.listdir(n2.path)), os.access(n2.path, os.W_OK)
-
-    assert location.run_uncovered(str(n2.path), read_as_restic) == (["sparse", "time", "www"], False)
-
     shell(n1.path, f"mkdir -p {'/'.join(['n' * 255] * 20)}")
     os.setxattr(n1.path, RESTORE_MARKER, b"1")
     with pytest.raises(Refused, match=pattern("directory_clone.restoring")):
