@@ -314,6 +314,7 @@ nav:
           - development/decisions/0090-handover-beside-other-work.md
           - development/decisions/0091-progress-instead-of-duration.md
           - development/decisions/0092-resuming-long-work.md
+          - development/decisions/0093-consistent-clones.md
           - development/decisions/0094-scheduled-backups.md
           - development/decisions/0095-restore-in-place.md
   - 한국어:
