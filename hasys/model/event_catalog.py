@@ -931,6 +931,11 @@ _REASONS = (
         "`hasys data backups GROUP` lists all backups.",
     ),
     EventReason(
+        "BackupsMissing", C, "{node} no longer finds recent backups of {group}: {cause}",
+        meaning="Backups have left the repository before they expired. Ransomware often deletes backups first.",
+        advice="Find out who deleted them, and check that every node sees the same repository.",
+    ),
+    EventReason(
         "BackupMaintenanceFailed", W, "{node} could not check or clean up the backups of {group}: {cause}",
         meaning="The daily check of the repository failed, or the deletion of expired backups. Backups continue.",
         advice="Correct the cause. If the repository refuses deletions on purpose, run "

@@ -35,7 +35,7 @@ MAINTENANCE_SECONDS, FIRST_MAINTENANCE_SECONDS = 86_400, 1800
 LOCKED_RETRY_SECONDS, FAILED_RETRY_SECONDS = 420.0, 6 * 3600.0
 CHECK_PARTS = 30
 """Each daily check reads one part of the data."""
-LISTED_BACKUPS = 24
+LISTED_BACKUPS, LISTED_MASS_CHANGES = 24, 4
 MAX_EXPIRED = 10_000
 """The number of IDs that certainly fit on a command line."""
 
@@ -50,6 +50,7 @@ class GroupSchedule:
         self._stored: pb.GroupBackupStatus | None = None
         self._is_unreported = False
         self._work_lock, self._report_lock = anyio.Lock(), anyio.Lock()
+        self._scheduled_work = anyio.CancelScope()
         self._own: list[Snapshot] | None = None
         """The group's own snapshots at the last listing, unless another node has reported since."""
         self._known_ids: set[str] = set()
@@ -72,6 +73,8 @@ class GroupSchedule:
 
     async def back_up(self, request: BackupRequest) -> Snapshot:
         """Take a backup after the work in progress. Raises ``HasysError``."""
+        if request.reason == UNDO:  # A restore must not wait for hours of other work.
+            self._scheduled_work.cancel()
         snapshot = await self._back_up(request)
         assert snapshot is not None
         return snapshot
@@ -98,7 +101,8 @@ class GroupSchedule:
     async def _work(self) -> None:
         while True:
             await anyio.sleep(POLL_SECONDS)
-            with suppress(HasysError):  # The status and the events have the error.
+            self._scheduled_work = anyio.CancelScope()
+            with self._scheduled_work, suppress(HasysError):  # The status and the events have the error.
                 if self._may_work() and self._is_backup_wanted():
                     await self._back_up(BackupRequest())
                 if self._may_work() and self._is_maintenance_due():
@@ -133,7 +137,7 @@ class GroupSchedule:
     def _seconds_late(self) -> float:
         """Return the time since a backup became due. The monotonic clock covers a wall clock that was set back."""
         now, waited = self._wall_clock(), anyio.current_time() - self._last_backup_at
-        times = [info.time.seconds for info in self._status.backups if info.reason != UNDO]
+        times = [info.time.seconds for info in self._status.backups if info.reason != UNDO and not info.inherited]
         if self._own is not None:
             times = [int(item.time) for item in self._own if item.reason != UNDO]
         last = max((item for item in times if item <= now + CLOCK_TOLERANCE_SECONDS), default=None)
@@ -144,7 +148,12 @@ class GroupSchedule:
 
     def _may_work(self) -> bool:
         has_settled = anyio.current_time() - self._duty_since >= min(SETTLE_SECONDS, self._every / 2 or math.inf)
-        return has_settled and self._duty is self._host.find_duty() and not self._host.find_obstacle()
+        return (
+            has_settled
+            and not self._work_lock.locked()
+            and self._duty is self._host.find_duty()
+            and not self._host.find_obstacle()
+        )
 
     def _is_backup_wanted(self) -> bool:
         if not self._every or self._seconds_late() < 0 or anyio.current_time() < self._retry_at:
@@ -213,9 +222,20 @@ class GroupSchedule:
             return snapshot
 
     async def _list(self) -> list[Snapshot]:
+        expected = self._list_expected()
         snapshots = await self._host.repository.snapshots(self._host.group.metadata.name)
+        if missing := expected - {item.id for item in snapshots}:
+            self._host.record_event("BackupsMissing", ", ".join(sorted(name[:8] for name in missing)))
         self._show(snapshots)
         return snapshots
+
+    def _list_expected(self) -> set[str]:
+        """Return known snapshots that cannot have expired. An append-only repository has its own rules for that."""
+        spec, now = self._host.group.spec.backup, self._wall_clock()
+        recent = [
+            i.id for i in self._status.backups if not i.inherited and 0 <= now - i.time.seconds < spec.keep.seconds
+        ]
+        return set(recent[-1:] if spec.append_only else recent)
 
     def _select_own(self, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
         owner = owner_of(self._host.group)
@@ -293,7 +313,7 @@ class GroupSchedule:
     def _show(self, snapshots: Sequence[Snapshot]) -> None:
         self._own = self._select_own(snapshots)
         shown = {item.id for item in (*snapshots[:1], *snapshots[-LISTED_BACKUPS:])}
-        for item in [item for item in snapshots if item.mass_changes][-1:]:
+        for item in [item for item in snapshots if item.mass_changes][-LISTED_MASS_CHANGES:]:
             shown |= {item.id, item.last_intact}
         del self._status.backups[:]
         owner = owner_of(self._host.group)

@@ -12,7 +12,7 @@ import pytest
 from hasys.api.schema.group_backups import owner_of
 from hasys.backup import errors
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.snapshots import Snapshot
+from hasys.model.snapshots import UNDO, Snapshot
 from hasys.reconciler.backups import schedule
 from hasys.reconciler.backups.interfaces import BackupRequest, Duty
 from hasys.reconciler.backups.schedule import GroupSchedule
@@ -184,6 +184,22 @@ async def test_mass_change_is_reported_once_although_uploads_fail(world: World) 
     world.fail_with(errors.RepositoryUnreachable("down"))
     await world.run(1)
     assert world.events == [COMPLETED, "MassChangeDetected", FAILED]
+
+
+async def test_deleted_backups_raise_an_alert(world: World) -> None:
+    await world.run(3, lambda: setattr(world, "stored", []))
+    assert world.events.count("BackupsMissing") == 1
+
+
+async def test_backup_before_a_restore_interrupts_a_scheduled_one(world: World) -> None:
+    standby, world.standby.duration = GroupSchedule(world.standby, world.now), 1e9
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(standby.run)
+        await anyio.sleep(600)
+        world.standby.duration = 100
+        with anyio.fail_after(200):
+            assert [await standby.back_up(BackupRequest(UNDO))] == world.stored
+        tasks.cancel_scope.cancel()
 
 
 async def test_full_repository_is_pruned(world: World) -> None:
