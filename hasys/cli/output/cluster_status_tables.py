@@ -26,7 +26,7 @@ from hasys.api.schema.replica_progress import describe_verification
 from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
-from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
+from hasys.cli.output.drill_report import format_drill_summary, format_kept_sandbox, format_overdue_drill
 from hasys.cli.output.printing import (
     TimeFormatter,
     format_role_and_site,
@@ -367,6 +367,7 @@ def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> s
         if group.HasField("drill") and not repeats_proof(group)
         else "",
         format_overdue_drill(group.name) if group.drill_overdue else "",
+        format_kept_sandbox(group.sandbox, time_formatter),
         *summarize_restore(group),
         *summarize_backups(group.backup, time_formatter),
     ]
