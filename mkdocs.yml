@@ -132,6 +132,7 @@ nav:
           - guides/maintenance.md
           - guides/upgrade.md
           - guides/data-restore.md
+          - guides/mariadb-restore.md
           - guides/backup.md
           - guides/certificates.md
           - guides/access-control.md
@@ -317,6 +318,7 @@ nav:
           - development/decisions/0093-consistent-clones.md
           - development/decisions/0094-scheduled-backups.md
           - development/decisions/0095-restore-in-place.md
+          - development/decisions/0096-queries-and-binary-logs.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
@@ -324,6 +326,7 @@ nav:
       - ko/daily-operation.md
       - ko/troubleshooting.md
       - ko/data-restore.md
+      - ko/mariadb-restore.md
       - ko/disaster-recovery.md
       - ko/web-manager.md
       - ko/manager-high-availability.md

@@ -132,6 +132,9 @@ def test_drills(servers: Servers, page: Reader) -> None:
     expect_phrases(page, report, "RESULT AFTER REASON", "page Monitor Ok", "web started on n2 in")
     expect_phrases(page, run_inline(servers, "n1", "hasys status"), "last drill passed on n2")
 
+    page.run_through("--for")
+    assert "Hello from n2" in page.run_through("--exec")
+
     page.run_through("hasys apply")
     assert "168h" in servers["n1"].run("hasys get group web -o yaml").output
     page.run_rest()
