@@ -77,6 +77,16 @@ test('only a restore to an earlier time ends a mass change', () => {
   expect(findAfter('Restored', 10, 15)).toBeDefined()
 })
 
+test('an old change, or one that an earlier restore has repaired, is no longer reported', () => {
+  const findWith = (...later: object[]) =>
+    findMassChange(viewOf({ backup: { status: { backups: [...history('a!').status.backups, ...later] } } }))
+  const undo = { time: at(30), reason: 'undo' }
+  expect(findWith({ time: at(2 * 86_400_000) })).toBeDefined()
+  expect(findWith({ time: at(4 * 86_400_000) })).toBeUndefined()
+  expect(findWith(undo)).toBeDefined()
+  expect(findWith(undo, { time: at(40) })).toBeUndefined()
+})
+
 test('mass changes and failed backups raise alerts', () => {
   const groups = [{ view: viewOf({ backup: history('a!', { failure: 'full' }) }) }]
   const clusters = [{ id: 'c', role: 'Viewer', view: { quorum: true }, groups }]

@@ -22,6 +22,8 @@ export const BACKUP_STATES = {
 } as const satisfies Record<string, Condition>
 export type BackupState = keyof typeof BACKUP_STATES
 
+/** A change that nobody has undone within a long weekend was probably intended. */
+const MASS_CHANGE_SHOWN_MS = 3 * 86_400_000
 const UNSUPPORTED_KINDS = ['ReplicatedVolume', 'SharedDisk']
 
 export const toMs = (time: Timestamp | undefined) => (time ? timestampMs(time) : 0)
@@ -79,6 +81,14 @@ export function getUncovered(view: GroupView): string[] {
   )
 }
 
+/** Return the backups that found a mass change recently, unless the service has been restored and backed up since. */
+export function listRecentChanges(backups: readonly GroupBackupInfo[]): GroupBackupInfo[] {
+  const latest = toMs(getLatest(backups)?.time)
+  const restores = backups.filter(({ reason, time }) => reason === 'undo' && toMs(time) < latest)
+  const start = Math.max(latest - MASS_CHANGE_SHOWN_MS, toMs(restores.at(-1)?.time))
+  return backups.filter(({ massChange, time }) => massChange && toMs(time) > start)
+}
+
 export interface MassChange {
   /** The first backup that found the change. */
   readonly first: GroupBackupInfo
@@ -95,9 +105,8 @@ export function findMassChange(view: GroupView, dismissedUntil = 0): MassChange 
   const isUndone = (time: number) =>
     restore?.phase === 'Restored' && toMs(restore.time) < time && time <= toMs(restore.updated)
   const backups = getBackups(view)
-  const first = backups.find(
-    ({ massChange, inherited, time }) =>
-      massChange && !inherited && toMs(time) > dismissedUntil && !isUndone(toMs(time)),
+  const first = listRecentChanges(backups).find(
+    ({ inherited, time }) => !inherited && toMs(time) > dismissedUntil && !isUndone(toMs(time)),
   )
   return first && { first, before: backups.find(({ id }) => id === first.lastIntact) }
 }

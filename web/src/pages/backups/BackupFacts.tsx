@@ -9,7 +9,7 @@ import { type GroupProps, getTaskTarget } from './group'
 /** Show the state and the settings of a group's backups. Without `onChange`, the user can only look. */
 export function BackupFacts({ onChange, ...group }: GroupProps & { onChange?: () => void }) {
   const { t, fullTime, language } = useI18n()
-  const { name, backup, drill } = group.view
+  const { name, backup } = group.view
   if (!backup?.spec) return null
   const { spec, status } = backup
   const every = Number(spec.every?.seconds ?? 0)
@@ -29,11 +29,6 @@ export function BackupFacts({ onChange, ...group }: GroupProps & { onChange?: ()
       </TaskButton>
     </div>
   )
-  const test = drill?.fromBackup && (
-    <span className={drill.trouble ? 'warn' : undefined}>
-      {fullTime(drill.began)} · {drill.trouble || t('data.testPassed')}
-    </span>
-  )
   return (
     <div className="tiles">
       <Panel title={t('data.state')}>
@@ -43,7 +38,6 @@ export function BackupFacts({ onChange, ...group }: GroupProps & { onChange?: ()
             [t('data.next'), status?.running ? t('data.state_running') : fullTime(status?.nextDue)],
             [t('tasks.node'), status?.node],
             [t('data.checked'), fullTime(status?.checked)],
-            [t('data.lastTest'), test],
           ]}
         />
       </Panel>

@@ -6,7 +6,6 @@ import {
   getBackupProblems,
   getUncovered,
   isOverdue,
-  isRestoring,
   isSetUp,
   toMs,
 } from '../../state/backups'
@@ -29,7 +28,7 @@ export function BackupProblems({
   const toParagraphs = (texts: string[]) => texts.map((text) => <p key={text}>{text}</p>)
   return (
     <>
-      {first && !isRestoring(view) && (
+      {first && (
         <Alert color="red" title={t('data.massChangeTitle')}>
           <p>
             {t('data.massChange', { share: percent(first.changedShare * 100), time: fullTime(first.time) })}{' '}

@@ -6,7 +6,7 @@ import { Panel } from '../../components/Panel'
 import { NodeChoice, TaskForm, useNodeChoice } from '../../components/recovery/TaskButton'
 import type { GroupBackupInfo } from '../../generated/hasys/v1/objects_pb'
 import { useI18n } from '../../i18n/format'
-import { getLatest } from '../../state/backups'
+import { getLatest, listRecentChanges } from '../../state/backups'
 import { getRespondingNodes } from '../../state/recovery'
 import type { Cluster } from '../../state/snapshot'
 import { readTaskOutput, useTasks } from '../../state/tasks'
@@ -121,7 +121,9 @@ interface GroupFormProps {
 function GroupForm({ cluster, access, group, backups, onClose }: GroupFormProps) {
   const { t, fullTime } = useI18n()
   const [, navigate] = useLocation()
-  const [point, setPoint] = useState<RestorePoint>({ backup: getLatest(backups)?.id })
+  const [change] = listRecentChanges(backups)
+  const proposed = change ? backups.find(({ id }) => id === change.lastIntact) : getLatest(backups)
+  const [point, setPoint] = useState<RestorePoint>({ backup: proposed?.id })
   const [addresses, setAddresses] = useState<string[]>([])
   const command = [
     ...['data', 'restore', group, access.option, toPointOption(point)],
@@ -145,7 +147,10 @@ function GroupForm({ cluster, access, group, backups, onClose }: GroupFormProps)
     >
       <RestorePointFields backups={backups} value={point} onChange={setPoint} />
       {changes.length > 0 && (
-        <Alert color="yellow">{t('data.massChanges', { times: changes.join('; ') })}</Alert>
+        <Alert color="yellow">
+          {t('data.massChanges', { times: changes.join('; ') })}{' '}
+          {change && proposed && t('data.proposesIntact')}
+        </Alert>
       )}
       <TagsInput
         label={t('data.addresses')}

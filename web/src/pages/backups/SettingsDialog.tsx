@@ -31,15 +31,16 @@ export function SettingsDialog({ onClose, ...group }: GroupProps & { onClose: ()
   const location = repository.location.trim().replace(/(?<=[^:/])\/+$/, '')
   const needsPassphrase = !inUse.includes(location)
   const isNew = location !== stored?.repository
-  const deletesBackups = !isNew && !isAppendOnly && (keep < storedKeep || stored?.appendOnly)
+  const mayHaveBackups = own !== undefined || !needsPassphrase
+  const deletesBackups = !isAppendOnly && (isNew ? mayHaveBackups : keep < storedKeep || stored?.appendOnly)
   const secrets = toSecrets(repository, needsPassphrase ? (own ?? generated) : '')
-  const command = [
-    ...['data', 'backup', name],
+  const options = [
     ...(every !== storedEvery ? [`--every=${toOption(every)}`] : []),
-    ...(keep !== storedKeep ? [`--keep=${toOption(keep)}`] : []),
+    ...(isNew || keep !== storedKeep ? [`--keep=${toOption(keep)}`] : []),
     ...(isNew || Object.keys(secrets).length ? [`--repository=${location}`] : []),
     ...(isAppendOnly ? ['--append-only'] : backup?.spec?.appendOnly ? ['--no-append-only'] : []),
   ]
+  const command = ['data', 'backup', name, ...options]
   const title = t(stored ? 'data.changeTitle' : 'data.setUpTitle', { group: name })
   return (
     <FormDialog title={title} onClose={onClose}>
@@ -51,7 +52,7 @@ export function SettingsDialog({ onClose, ...group }: GroupProps & { onClose: ()
         command={[...command, '--yes']}
         statements={needsPassphrase ? [t('data.passphraseSaved')] : []}
         confirmationText={stored && (isNew || deletesBackups) ? name : undefined}
-        incomplete={!isValidLocation(location) || (needsPassphrase && own === '')}
+        incomplete={!options.length || !isValidLocation(location) || (needsPassphrase && own === '')}
         closesOnSuccess
       >
         <RepositoryFields values={repository} onChange={setRepository} isKnown={!needsPassphrase} />
