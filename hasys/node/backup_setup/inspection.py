@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from hasys.config import NodeConfig
@@ -14,6 +14,7 @@ from hasys.drill.disk_space import check_space_for_copy
 from hasys.drill.mariadb.advice import advise_binary_logs
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.model.backup_setup import NodeFacts
+from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import Excluded, child_exclusion, parse_exclusions
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
@@ -39,8 +40,21 @@ def inspect(
         real_path,
         is_local_disk=bool(real_path) and any(mount.type in _LOCAL_TYPES for mount in _list_mounts(real_path)[-1:]),
         space_problem=explain_missing_space(directories),
-        advice=tuple(advise_binary_logs(list(directories))) if is_active else (),
+        advice=tuple(_advise(config, list(directories))) if is_active else (),
     )
+
+
+def _advise(config: NodeConfig, directories: list[str]) -> Iterator[str]:
+    yield from advise_binary_logs(directories)
+    for path in filter(os.path.isdir, directories):
+        disk = shutil.disk_usage(path)
+        if disk.used > max(disk.free, shutil.disk_usage(config.data_dir).free):
+            yield msg(
+                "backup_setup.restore_space",
+                "the disk of {path} is more than half full; a restore of the whole group needs free space for a "
+                "second copy of that directory",
+                path=path,
+            )
 
 
 def explain_missing_space(directories: Mapping[str, list[str]]) -> str:

@@ -6,15 +6,17 @@ import asyncio
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeVar
 
+from hasys.api.schema.group_backups import current_status
 from hasys.api.schema.node_steps import backup_steps
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.backup_setup import describe_uncovered
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.model.snapshots import Snapshot
 from hasys.util.waiting import Attempts
-from hasys.workflows.data.group_data import GroupData, not_set_up_message
+from hasys.workflows.data.group_data import GroupData, find_group_data, not_set_up_message
 from hasys.workflows.node_calls import CallFailed, call_step
 from hasys.workflows.postgresql.backup import fetch_backup_status, run_backup
 from hasys.workflows.progress import ProgressCallback
@@ -35,6 +37,8 @@ async def back_up(cluster: Client, data: GroupData, report: ProgressCallback, wa
     if data.spec.repository:
         try:
             _report_snapshot(await _take_snapshot(cluster, data, report, warn), report, warn)
+            if notes := get_prose(current_status((await find_group_data(cluster, data.name)).group), "notes"):
+                warn(notes)
         except Refused as error:
             errors.append(str(error))
     for name, database in data.databases.items():

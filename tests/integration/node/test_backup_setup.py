@@ -40,7 +40,9 @@ pytestmark = pytest.mark.skipif(not shutil.which("restic"), reason="needs restic
 
 @pytest.fixture
 def config(tmp_path: Path) -> NodeConfig:
-    return cast(NodeConfig, SimpleNamespace(path=tmp_path / "node.yaml", run_dir=tmp_path, cluster="demo"))
+    return cast(
+        NodeConfig, SimpleNamespace(path=tmp_path / "node.yaml", run_dir=tmp_path, data_dir=tmp_path, cluster="demo")
+    )
 
 
 def seal(config: NodeConfig, **files: str) -> Envelope:

@@ -11,9 +11,8 @@ import click
 
 from hasys.api.schema.node_steps import backup_setup_steps as steps
 from hasys.cli.cluster_connection import ClusterClient, run_even_alone
-from hasys.cli.cluster_context_selection import require_context_path
+from hasys.cli.cluster_context_selection import CommandFunction, require_context_path
 from hasys.cli.commands.data.dialog import TerminalDialog
-from hasys.cli.output.printing import CommandFunction
 from hasys.model.backup_location import check_location
 from hasys.model.backup_setup import Access
 from hasys.model.coded_messages import msg
