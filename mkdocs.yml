@@ -133,6 +133,7 @@ nav:
           - guides/upgrade.md
           - guides/data-restore.md
           - guides/mariadb-restore.md
+          - guides/data-backup.md
           - guides/backup.md
           - guides/certificates.md
           - guides/access-control.md
@@ -324,6 +325,7 @@ nav:
       - ko/first-cluster.md
       - ko/first-database.md
       - ko/daily-operation.md
+      - ko/data-backup.md
       - ko/troubleshooting.md
       - ko/data-restore.md
       - ko/mariadb-restore.md

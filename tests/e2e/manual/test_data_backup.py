@@ -32,7 +32,9 @@ def test_data_backup(servers: Servers, page: Reader) -> None:
     output = page.run_through("--repository", answers="y\ny\nsecret")
     (passphrase,) = re.findall(r"^ +((?:\w{5}-){5}\w{5})\s*$", output, re.MULTILINE)
     assert has_message(n2.run("hasys doctor", check=False).output, "doctor.backups_deletable")
-    page.run_through("restic -r", answers=passphrase)
+    listing = page.run_through("snapshots", answers=passphrase)
+    page.values["ID"] = re.findall(r"^([0-9a-f]{8}) ", listing, re.MULTILINE)[-1]
+    page.run_through("restore ID", answers=passphrase)
     backup.run("test -f /root/restored/var/lib/mysql/crm/customers.ibd")
 
     backup.run("rm /etc/ssh/ssh_host_* && ssh-keygen -A && systemctl restart ssh")
