@@ -62,6 +62,10 @@ class Overlay:
             if is_same and kind == stat.S_IFREG:
                 with opened(source, name, kind) as first, opened(target, name, kind) as second:
                     is_same = objects.is_same_content(first, second)
+            if is_same and present and objects.is_privileged(status):
+                if (present.st_mode, present.st_uid, present.st_gid) == (status.st_mode, status.st_uid, status.st_gid):
+                    continue
+                is_same = False
             if not is_same:
                 self._check_replaceable(
                     target, names, present, is_database or any(_is_sqlite(fd, name) for fd in sides)

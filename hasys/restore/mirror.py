@@ -153,7 +153,7 @@ class Mirror:
                 return self._link(self._first_names[status.st_ino], target, present)
             if status.st_nlink > 1:
                 self._first_names[status.st_ino] = tuple(self._path)
-            if present and present.st_ino in self._used_inodes:
+            if present and (present.st_ino in self._used_inodes or objects.is_privileged(status)):
                 os.unlink(name, dir_fd=target)
                 present = None
             elif present and present.st_nlink > 1:

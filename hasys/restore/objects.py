@@ -85,6 +85,11 @@ def is_same_type(first_parent: int, second_parent: int, name: str) -> bool:
     return first.st_rdev == second.st_rdev
 
 
+def is_privileged(status: os.stat_result) -> bool:
+    """Return whether this is a setuid or setgid program. A file that others can write must not become one."""
+    return stat.S_ISREG(status.st_mode) and bool(status.st_mode & (stat.S_ISUID | stat.S_ISGID))
+
+
 def is_same_content(first: int, second: int) -> bool:
     return os.fstat(first).st_size == os.fstat(second).st_size and not any(_differences(first, second, lambda _: None))
 

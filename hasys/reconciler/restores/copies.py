@@ -84,7 +84,8 @@ class Copies:
             return await roll_forward(targets, repository, snapshot, source.until or None, live_until=live_until)
 
         copy = await self._stage(sizes, fetch)
-        return await self.call(Workspace.seal, replace(copy, source=source))
+        trees = tuple(replace(tree, exclude=tuple(snapshot.exclusions(tree.path))) for tree in copy.trees)
+        return await self.call(Workspace.seal, replace(copy, trees=trees, source=source))
 
     async def put_back(self, backup: str, selected: tuple[str, ...]) -> RestoredFiles:
         """Restore single files through the mounts."""

@@ -200,6 +200,20 @@ def test_excluded_files_and_object_ids_stay_as_they_are(scene: Scene) -> None:
     assert not os.listxattr(scene.live / "config")
 
 
+def test_files_that_were_excluded_from_the_backup_stay(scene: Scene) -> None:
+    scene.workspace.install(replace(scene.copy, trees=(replace(scene.copy.trees[0], exclude=("*.locked",)),)), False)
+    assert (scene.live / "config.locked").exists()
+
+
+@pytest.mark.parametrize("whole_group", [True, False])
+def test_present_file_does_not_become_a_setuid_program(scene: Scene, whole_group: bool) -> None:
+    shutil.rmtree(scene.live / "page")
+    with (scene.live / "tool").open() as present:
+        scene.workspace.install(scene.copy, False) if whole_group else scene.put_back()
+        assert not os.fstat(present.fileno()).st_mode & stat.S_ISUID
+    assert (scene.live / "tool").stat().st_mode & stat.S_ISUID
+
+
 def test_copy_goes_to_the_data_directory_or_nowhere_on_a_full_disk(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -218,7 +232,7 @@ def test_single_files_keep_the_present_versions_and_can_be_restored_twice(scene:
     """Plain restic 0.14 fails the second time, because the links exist."""
     shutil.rmtree(scene.live / "page")
     outside = describe(scene.outside)
-    assert scene.put_back() == RestoredFiles(restored=10, quarantined=5)
+    assert scene.put_back() == RestoredFiles(restored=10, quarantined=6)
     assert {name for name, item in describe(scene.live).items() if describe(scene.staged).get(name) != item} == {
         ".",
         "config.locked",
