@@ -107,6 +107,7 @@ class GroupRestores:
         self.discard_at = math.inf
         """The time at which the staged data counts as unused."""
         self._prepared: Source | None = None
+        self._outdated: pb.RestoreStatus | None = None
         self._backup: Job[Source] | None = None
 
     async def prepare(self, source: Source) -> Prepared | Progress:
@@ -233,7 +234,9 @@ class GroupRestores:
             if status.node == agent.node
             else is_serving_here and agent.cache.nodes.get(status.node, pb.Node()).status.state == NodeState.LOST
         )
-        if (status.unfinished and is_serving_here) or (status.phase not in _FINAL_PHASES and is_orphaned):
+        is_outdated = (status.unfinished and is_serving_here) or (status.phase not in _FINAL_PHASES and is_orphaned)
+        earlier, self._outdated = self._outdated, status if is_outdated else None
+        if is_outdated and status == earlier:  # The first time, the cache may only lag behind the last report.
             context.report("Failed", marker=Marker("", "", Source(), phase=ABANDONED), problem=interrupted_message())
 
     def _discard(self) -> Job[None]:
