@@ -39,8 +39,8 @@ def repository_options(command: CommandFunction) -> CommandFunction:
         click.option("--secret-file", type=file, metavar="FILE",
                      help="The credentials of S3 or a REST server as NAME=VALUE lines, or a private key for SFTP."),
         click.option("--passphrase-file", type=file, metavar="FILE", help="A file with the repository's passphrase."),
-        click.option("--repository", metavar="REPOSITORY",
-                     callback=lambda _, __, text: "" if text is None else parse_repository(text),
+        click.option("--repository", type=parse_repository, metavar="REPOSITORY",
+                     callback=lambda _, __, text: text or "",
                      help="A directory that all nodes share, sftp:USER@HOST:PATH, s3:HOST/BUCKET or rest:URL."),
     ):  # fmt: skip
         command = option(command)
