@@ -16,6 +16,7 @@ from hasys.comparison.packages import hash_file
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.kit.layout import image_name
+from hasys.node.kit.package_files import is_changed_after
 from hasys.node.preparation import images
 from hasys.node.preparation.apt import archive_name
 from hasys.node.preparation.blueprint import FILE, Entry, Package, list_names
@@ -65,7 +66,7 @@ def _is_current(copy: str, entry: Entry) -> bool:
     if not os.path.isfile(copy) or (info := os.stat(copy)).st_size != entry.size:
         return False
     if entry.size > MAX_HASHED_BYTES:
-        return info.st_mtime_ns == entry.modified_ns
+        return info.st_mtime_ns == entry.modified_ns and not is_changed_after(entry.path, info.st_ctime)
     return not entry.size or hash_file(copy, "sha256") == entry.content
 
 

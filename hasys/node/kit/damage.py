@@ -14,8 +14,9 @@ from hasys.model.coded_messages import msg
 from hasys.node.kit.layout import KitIndex
 from hasys.node.kit.package_files import PackageFiles, is_changed_after
 from hasys.node.preparation.blueprint import DIRECTORY, FILE, Blueprint, Entry, Package, list_names
-from hasys.node.preparation.entries import Files
+from hasys.node.preparation.entries import MAX_HASHED_BYTES, Files
 from hasys.node.preparation.file_plan import FilePlan, plan_files
+from hasys.node.preparation.file_survey import is_transient
 from hasys.node.preparation.inventory import Inventory, uses_apt
 
 _CREDENTIAL_FACTS = {"names", "secret"}
@@ -53,18 +54,15 @@ def find_damage(
     present = {name: installed.packages[name] for name in saved if name in installed.packages}
     other_versions = {name for name in saved if name not in present or present[name].version != saved[name]}
     upgraded = [name for name in blueprint.software.wanted if name in other_versions]
-    # A preparation only fills in a file that a package may have generated, and an upgrade may generate it anew.
-    entries = (
-        entry._replace(is_required=True) if entry.type == FILE and entry.content and not upgraded else entry
-        for entry in blueprint.entries
-        if entry.type != FILE or entry.content
-    )
+    entries = (_tighten(entry, index.time, has_upgrades=bool(upgraded)) for entry in blueprint.entries)
     plan = plan_files(replace(blueprint, entries=tuple(entries)), files, installed, ())
     older, kept = list[str](), list[str]()
 
     def is_damaged(path: str, entry: Entry | None = None) -> bool:
         if entry is not None and entry.type == DIRECTORY and not os.path.lexists(path):
             return is_changed_after(path, index.time)
+        if entry is not None and entry.type == FILE and not entry.content:  # A log.
+            return False
         real = os.path.realpath(path)
         facts = {} if files.is_off_limits(real) else files.describe(real).fact
         if "packaged" in facts and not other_versions.isdisjoint(installed.owners_of(real)):
@@ -91,7 +89,38 @@ def find_damage(
             elif name not in other_versions or any(map(os.path.lexists, paths)):  # dpkg may skip documentation.
                 unrepaired.append(name)
     damage.warnings += (*plan.obstacles[:5], *_describe_rest(older, kept, upgraded, unrepaired))
+    if added := sorted(set(_find_added(blueprint, index.time, files, installed)) - {*plan.removed}):
+        damage.warnings.append(
+            msg(
+                "kit.added_files",
+                "these files were added beside the programs after the backup, and stay; check that no intruder has "
+                "left them: {names}",
+                names=list_names(added),
+            )
+        )
     return damage
+
+
+def _tighten(entry: Entry, time: float, *, has_upgrades: bool) -> Entry:
+    """Return an entry that admits no other content. Only an upgrade may have generated a package's file anew."""
+    if entry.type != FILE or not entry.content:
+        return entry
+    if entry.size > MAX_HASHED_BYTES and is_changed_after(entry.path, time):  # Its size and mtime prove nothing.
+        entry = entry._replace(content="unknown")
+    return entry._replace(is_required=entry.is_required or not has_upgrades)
+
+
+def _find_added(blueprint: Blueprint, time: float, files: Files, installed: Inventory) -> Iterator[str]:
+    known = {entry.path for entry in blueprint.entries}
+    directories = {os.path.dirname(entry.path) for entry in blueprint.entries if entry.root not in ("", entry.path)}
+    packaged = (path for name in blueprint.software.used for path in installed.files_of(name))
+    directories.update(os.path.dirname(path) for path in packaged if path.startswith(("/usr/", "/opt/")))
+    for directory in (path for path in directories if not (files.is_off_limits(path) or installed.is_shared(path))):
+        is_changed = os.path.isdir(directory) and is_changed_after(directory, time)
+        for path in (f"{directory}/{name}" for name in (os.listdir(directory) if is_changed else ())):
+            is_expected = path in known or installed.owners_of(path) or is_transient(path) or files.is_off_limits(path)
+            if not is_expected and is_changed_after(path, time):
+                yield path
 
 
 def _describe_rest(older: list[str], kept: list[str], upgraded: list[str], unrepaired: list[str]) -> Iterator[str]:

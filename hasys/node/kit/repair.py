@@ -25,10 +25,11 @@ from hasys.node.preparation.channel import Reader
 from hasys.node.preparation.entries import Files, list_own_paths, open_examiner
 from hasys.node.preparation.file_copy import copy_files
 from hasys.node.preparation.file_plan import FilePlan, check_space
-from hasys.node.preparation.inventory import read_inventory
+from hasys.node.preparation.inventory import DPKG_DIR, read_inventory
 from hasys.node.protection.job_steps import open_job_files
 from hasys.resources.scheduled_jobs.definitions import Definition, export_definitions, install_definitions
 from hasys.util import commands, systemd
+from hasys.util.files import read_or_empty
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ignore_progress
 from hasys.workflows.protection.group_change import layout as layouts
@@ -120,10 +121,12 @@ def _unpack(kit: Kit, package: Package, paths: Sequence[str], files: Files) -> t
     root, plan = kit.target / f"package-{package.name}", FilePlan()
     archive = kit.directory / layout.PACKAGES / archive_name(package)
     commands.run(["dpkg-deb", "--extract", archive, root], timeout=commands.UNTIL_STALLED)
+    overrides = read_or_empty(DPKG_DIR / "statoverride")
     for path in sorted(paths):
         entry, current = files.describe(f"{root}{path}"), files.describe(real := locate(path))
         if entry.type == current.type == FILE:  # The package's scripts may have set these.
-            entry = entry._replace(mode=current.mode, user=current.user, group=current.group, xattrs=current.xattrs)
+            mode = current.mode if os.fsencode(f" {path}\n") in overrides else entry.mode
+            entry = entry._replace(mode=mode, user=current.user, group=current.group, xattrs=current.xattrs)
         if entry.type not in ("", ABSENT):
             plan.written.append(entry._replace(path=path))
             plan.locations[path] = real

@@ -177,7 +177,7 @@ class FileSurvey:
             if os.path.isdir(path) and not os.path.islink(path) and (path == root or path not in self._files.mounts):
                 with suppress(FileNotFoundError):
                     children = (f"{path}/{name}" for name in sorted(os.listdir(path), reverse=True))
-                    pending += (child for child in children if not _is_transient(child))
+                    pending += (child for child in children if not is_transient(child))
 
     def _record(self, path: str, root: str = "", is_required: bool = True, package: str = "") -> None:
         known = self.entries.get(path)
@@ -207,7 +207,7 @@ class FileSurvey:
         return False
 
 
-def _is_transient(path: str) -> bool:
+def is_transient(path: str) -> bool:
     name = os.path.basename(path)
     if name.endswith((".log", ".out", ".pid")) and os.access(path, os.X_OK):  # A program, or a directory of a library.
         return False

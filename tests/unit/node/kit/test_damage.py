@@ -19,7 +19,7 @@ from hasys.node.preparation.blueprint import Blueprint, Package, Software
 from hasys.node.preparation.file_copy import copy_files
 from hasys.node.preparation.file_survey import FileSurvey
 from hasys.node.preparation.inventory import Inventory
-from tests.support.messages import has_message
+from tests.support.messages import has_message, is_message
 from tests.unit.node.preparation.test_files import NO_PACKAGES, open_files, write
 
 pytestmark = pytest.mark.anyio
@@ -128,3 +128,28 @@ def test_packaged_file_comes_only_from_an_archive_of_its_version(tmp_path: Path,
     damage = find_damage(blueprint, index, open_files("n1"), Inventory([Package("app", version)], {"app": paths}))
     assert list(damage.packaged.values()) == ([paths[:2]] if version == "1" else [])
     assert any(has_message(line, "kit.reinstall") for line in damage.warnings) == (version == "2")
+
+
+async def test_log_that_a_kit_has_without_content_stays(saved: Saved) -> None:
+    *others, last = saved.blueprint.entries
+    saved.blueprint = replace(saved.blueprint, entries=(*others, last._replace(size=0, content="", is_required=False)))
+    await saved.restore()
+    assert saved.read() == FILES
+
+
+async def test_file_that_was_added_beside_the_programs_is_named(saved: Saved) -> None:
+    saved.blueprint = replace(saved.blueprint, mirrored=())
+    write(saved.root, {"lib/shell.php": "<?php", "server.log": ""})
+    (warning,) = (await saved.restore()).warnings
+    assert is_message(warning, "kit.added_files", names=f"{saved.root}/lib/shell.php")
+
+
+async def test_large_file_with_its_old_size_and_time_is_restored(tmp_path: Path, monkeypatch) -> None:
+    for module in ("preparation.entries", "kit.contents", "kit.damage"):
+        monkeypatch.setattr(f"hasys.node.{module}.MAX_HASHED_BYTES", 8)
+    saved = Saved(tmp_path)
+    before = (file := saved.root / "site.conf").stat()
+    file.write_text("encrypted")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    await saved.restore()
+    assert saved.read() == FILES
