@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -35,6 +36,7 @@ from hasys.workflows.postgresql.restore import OPERATION_TIMEOUT_SECONDS, POLL_S
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.resource_progress import watching_progress
 from hasys.workflows.restores.planning import COMMAND, Plan, Subject, load_subject, plan_restore, read_snapshots
+from hasys.workflows.restores.software import SoftwarePlan, restore_software
 from hasys.workflows.tracking import dismiss, track_command
 
 if TYPE_CHECKING:
@@ -50,9 +52,12 @@ _Operation = pb.OperationSpec
 class GroupRestore:
     """Carries out a plan. Both methods can be repeated, and raise ``HasysError``."""
 
-    def __init__(self, plan: Plan, on_progress: ProgressCallback = ignore_progress) -> None:
+    def __init__(
+        self, plan: Plan, on_progress: ProgressCallback = ignore_progress, software: SoftwarePlan | None = None
+    ) -> None:
+        self._software = software or SoftwarePlan(plan.subject.name, plan.source.backup)
         self._plan, self._group, self._on_progress = plan, plan.subject.name, on_progress
-        self._needs_exact_backup = False
+        self._needs_exact_backup = self._has_older_programs = False
         self._previous = Source()
         self._recovery: RecoveryResult | None = None
 
@@ -98,7 +103,10 @@ class GroupRestore:
             msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
         )
         if plan.database is not None and self._recovery is not None:
-            await self._arm(cluster, subject, stops=self._needs_exact_backup)
+            stops = self._needs_exact_backup or self._software.has_work
+            tracking = track_command(cluster, self._group, COMMAND, self._format_command_line())
+            async with tracking if stops and subject.has_leader else AsyncExitStack():
+                await self._arm(cluster, subject, stops=stops)
             await plan.database.install(cluster, self._recovery)
             return await self._confirm(cluster, "")
         async with AsyncExitStack() as stack:
@@ -117,6 +125,7 @@ class GroupRestore:
         source = self._plan.source
         options = ["--undo" if source.copy else f"--backup={source.backup[:8]}"]
         options += [f"--time={format_time(source.until)}"] if source.until else []
+        options += (shlex.quote(f"--skip={path}") for path in self._software.skipped)
         return " ".join([COMMAND, self._group, *options, *["--accept-loss"] * self._plan.accept_loss])
 
     async def _back_up(self, cluster: Client, stage: str, timeout: float) -> Source:
@@ -148,6 +157,13 @@ class GroupRestore:
                 self._previous = await self._back_up_for_lack_of_space(
                     cluster, f"stopped-{before.group.status.assignment.epoch}"
                 )
+        except Refused as error:
+            await self._give_up(cluster, before)
+            raise self._not_restored_error(error) from None
+        # From here on, a failure leaves the group stopped, because its programs may not fit the present data.
+        self._has_older_programs = self._software.has_work
+        await restore_software(cluster, self._software, self._on_progress)
+        try:
             marker = Marker(plan.id, plan.node, plan.source, self._previous)
             if plan.database is not None:
                 marker = replace(
@@ -180,7 +196,7 @@ class GroupRestore:
             if self._plan.node in (await load_subject(cluster, self._group)).reachable:
                 await call_step(cluster, self._plan.node, restore_steps.cancel(self._group), COMMAND)
         with suppress(Refused):
-            if before.active:
+            if before.active and not self._has_older_programs:
                 await self._run(cluster, _Operation(type=_Operation.Start))
 
     async def _confirm(self, cluster: Client, failure: str) -> str:
@@ -235,7 +251,7 @@ class GroupRestore:
 
 
 async def restore_group(
-    cluster: Client, group: str, backup: str, on_progress: ProgressCallback = ignore_progress
+    cluster: Client, group: str, backup: str, on_progress: ProgressCallback = ignore_progress, until: float = 0.0
 ) -> None:
     """Fill the directories of a new group from a backup, and leave its databases alone. Raises ``HasysError``."""
     subject = await load_subject(cluster, group)
@@ -243,7 +259,7 @@ async def restore_group(
         subject, resources=tuple(item for item in subject.resources if not isinstance(item, pb.PostgreSQL))
     )
     snapshot = select_snapshot(await read_snapshots(cluster, subject, subject.choose_node()), backup_id=backup)
-    restore = GroupRestore(plan_restore(subject, snapshot), on_progress)
+    restore = GroupRestore(plan_restore(subject, snapshot, until), on_progress)
     await restore.prepare(cluster, backs_up=False)
     await restore.install(cluster)
 

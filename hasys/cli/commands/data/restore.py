@@ -8,12 +8,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 
 import click
 
 from hasys.api.schema.group_backups import owner_of
 from hasys.cli.cluster_connection import run_even_alone
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.data.repository import repository_options
 from hasys.cli.commands.postgresql.restore import restore as restore_database
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
@@ -28,6 +30,21 @@ from hasys.model.snapshots import Snapshot, select_snapshot
 from hasys.node.config_discovery import load_local_config
 from hasys.workflows.restores import execution, planning
 from hasys.workflows.restores.planning import Plan, Subject
+from hasys.workflows.restores.software import plan_software
+
+_REPOSITORY_CONFLICT = msg(
+    "cli_data_restore.repository_conflict",
+    "--repository restores whole groups that this cluster lacks, so it excludes PATH, --out, --undo, --cancel, --on "
+    "and --accept-loss",
+)
+_NEEDS_REPOSITORY = msg(
+    "cli_data_restore.needs_repository",
+    "--repository is required without GROUP, and with --address, --passphrase-file or --secret-file",
+)
+_SKIP_CONFLICT = msg(
+    "cli_data_restore.skip_conflict",
+    "--skip applies only to paths outside the replicated directories, in the restore of a whole group",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +65,7 @@ class _Options:
 
 
 @click.command(short_help="Restore files or a whole group from a backup.")
-@click.argument("group", type=DATABASE)
+@click.argument("group", type=DATABASE, default="", required=False)
 @click.argument("paths", nargs=-1, metavar="[PATH]...")
 @click.option("--time", type=TimeParam(future=False), metavar="TIME",
               help="Return to this time, such as '2030-01-31 14:05:30', 14:05 or 10m.")  # fmt: skip
@@ -60,6 +77,11 @@ class _Options:
 @click.option("--on", "node", type=NODE, default="", metavar="NODE",
               help="Node to restore on. Default: the Active, or with --out this machine.")  # fmt: skip
 @click.option("--accept-loss", is_flag=True, help="Restore although no node with an in-sync replica is available.")
+@click.option("--skip", multiple=True, metavar="PATH",
+              help="Leave these settings or program files as they are. With /, restore only the data.")  # fmt: skip
+@repository_options
+@click.option("--address", "addresses", multiple=True, metavar="[OLD=]ADDRESS",
+              help="With --repository, the address that replaces a virtual IP of the backup.")  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Show what would be restored.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option
@@ -74,6 +96,11 @@ def restore(
     cancel: bool,
     node: str,
     accept_loss: bool,
+    skip: tuple[str, ...],
+    repository: str,
+    passphrase_file: Path | None,
+    secret_file: Path | None,
+    addresses: tuple[str, ...],
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -82,6 +109,9 @@ def restore(
     With PATH, those files and directories are put back while the service runs. Without it, the backup is fetched and
     verified, and then the group is stopped and started with exactly that data. Whatever is replaced goes to the
     quarantine. Without --time, --backup or --latest, the command proposes a backup.
+
+    After the loss of every server, run it with --repository on a server of a new cluster. It brings back GROUP, or all
+    groups, with their accounts, packages, settings and data.
     """
     options = _Options(time, backup, latest, node, accept_loss, dry_run, yes)
     is_ambiguous = sum(map(bool, (time or backup, latest, undo, cancel))) > 1
@@ -92,8 +122,22 @@ def restore(
                 "these options exclude each other; choose one backup, or only --undo or --cancel",
             )
         )
-    _refuse_empty_values(paths)
+    _refuse_empty_values((*paths, *skip))
+    skipped = tuple(map(_absolute, skip))
+    if repository:
+        if paths or out or undo or cancel or node or accept_loss:
+            raise click.UsageError(_REPOSITORY_CONFLICT)
+        from hasys.cli.commands.data.bare_restore import restore_onto_cluster  # It imports the drivers of a node.
+        from hasys.node.bare_restore.plan import Request
+
+        request = Request(repository, group, backup, time.timestamp() if time else None, addresses, skipped)
+        restore_onto_cluster(request, passphrase_file, secret_file, latest=latest, dry_run=dry_run, yes=yes)
+        return
+    if not group or addresses or passphrase_file or secret_file:
+        raise click.UsageError(_NEEDS_REPOSITORY)
     subject = run_even_alone(lambda cluster: planning.load_subject(cluster, group.partition("/")[0]))
+    if skipped and (paths or out or any(is_within(path, root) for path in skipped for root in subject.paths)):
+        raise click.UsageError(_SKIP_CONFLICT)
     if cancel:
         _cancel(subject)
     elif "/" in group or (subject.databases and not subject.paths):
@@ -102,14 +146,16 @@ def restore(
         raise Refused(msg("cli_data_restore.no_data", "{group} has no replicated directory or database", group=group))
     elif undo:
         _restore_group(
-            run_even_alone(lambda cluster: planning.plan_undo(cluster, subject, node, accept_loss=accept_loss)), options
+            run_even_alone(lambda cluster: planning.plan_undo(cluster, subject, node, accept_loss=accept_loss)),
+            options,
+            skipped,
         )
     elif paths or out:
         _restore_files(subject, tuple(map(_absolute, paths)), out and _absolute(out), options)
     else:
         snapshot = _choose_snapshot(subject, subject.choose_node(node), options)
         until = time.timestamp() if time else 0.0
-        _restore_group(planning.plan_restore(subject, snapshot, until, node, accept_loss=accept_loss), options)
+        _restore_group(planning.plan_restore(subject, snapshot, until, node, accept_loss=accept_loss), options, skipped)
 
 
 def _refuse_empty_values(paths: tuple[str, ...]) -> None:
@@ -175,12 +221,15 @@ def _choose_snapshot(subject: Subject, node: str, options: _Options) -> Snapshot
     return chosen
 
 
-def _restore_group(plan: Plan, options: _Options) -> None:
+def _restore_group(plan: Plan, options: _Options, skipped: tuple[str, ...]) -> None:
     group = plan.subject.name
     _print_plan(plan)
+    software = run_even_alone(lambda cluster: plan_software(cluster, plan.subject, plan.source.backup, skipped))
+    for line in software.describe():
+        echo(line)
     if not _confirm(options):
         return
-    job = execution.GroupRestore(plan, echo)
+    job = execution.GroupRestore(plan, echo, software)
     with _advising_on_interruption(group):
         run_even_alone(job.prepare)
         with multi_step(on_hangup="finish"):

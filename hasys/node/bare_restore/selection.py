@@ -1,0 +1,84 @@
+"""Choose the snapshots from which lost groups come back. The module does no I/O."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.snapshots import UNDO, Snapshot, format_time
+
+
+def list_history(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[Snapshot]:
+    """Return a snapshot and the earlier ones of the same group, newest first."""
+    earlier = (item for item in snapshots if item.owner == chosen.owner and item.time < chosen.time)
+    return [chosen, *sorted((item for item in earlier if item.reason != UNDO), key=lambda item: -item.time)]
+
+
+def describe_doubts(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[str]:
+    """Return the reasons why a snapshot may not have the data that its owner wants back."""
+    own = [item for item in snapshots if item.group == chosen.group]
+    history = list_history(own, chosen)
+    return list(filter(None, (_describe_mass_change(own, history), _describe_rival(own, history))))
+
+
+def _describe_mass_change(snapshots: Sequence[Snapshot], history: Sequence[Snapshot]) -> str:
+    """Ransomware can work for hours, and the backups continue after it. Only a restore ends the doubt."""
+    chosen = history[0]
+    restores = (item.time for item in snapshots if item.reason == UNDO and item.owner == chosen.owner)
+    restored = max((time for time in restores if time < chosen.time), default=-math.inf)
+    first = next((item for item in history if item.mass_changes and item.time > restored), None)
+    if first is None:
+        return ""
+    intact = first
+    for item in history[history.index(first) + 1 :]:
+        if not intact.mass_changes:
+            break
+        if item.id == intact.last_intact or all(other.id != intact.last_intact for other in history):
+            intact = item
+    if intact is first:
+        return ""
+    return msg(
+        "bare_restore.mass_change",
+        "this backup of {group} follows a mass change in {paths}, as ransomware causes it; for the last backup before "
+        "that ({time}), add '--backup {id}'",
+        group=history[0].group,
+        paths=", ".join(first.mass_changes[:3]),
+        time=format_time(intact.time),
+        id=intact.short_id,
+    )
+
+
+def _describe_rival(snapshots: Sequence[Snapshot], history: Sequence[Snapshot]) -> str:
+    """A rehearsal on an isolated network continues the backups too, while production still takes its own."""
+    chosen, began = history[0], history[-1].time
+    originals = {item.owner for item in snapshots if item.time < began} - {chosen.owner}
+    rivals = [item for item in snapshots if item.owner in originals and item.time > began and item.reason != UNDO]
+    if not rivals:
+        return ""
+    rival = max(rivals, key=lambda item: item.time)
+    return msg(
+        "bare_restore.rival",
+        "two clusters have backed up {group} in the same period, so this backup may be that of a test copy; for the "
+        "last one of the older cluster {cluster} ({time}), add '--backup {id}'",
+        group=chosen.group,
+        cluster=rival.cluster,
+        time=format_time(rival.time),
+        id=rival.short_id,
+    )
+
+
+def list_lost_groups(snapshots: Sequence[Snapshot], present: Collection[str], time: float | None) -> list[Snapshot]:
+    """Return the last snapshot of each group that is not present, newest first. Raises :class:`Refused`."""
+    usable = (item for item in snapshots if item.reason != UNDO and (time is None or int(item.time) <= time))
+    last = {item.group: item for item in sorted(usable, key=lambda item: item.time) if item.group not in present}
+    if len({item.cluster for item in last.values()}) > 1:
+        raise Refused(
+            msg(
+                "bare_restore.several_clusters",
+                "the repository has the backups of several clusters; name one of the groups {names}",
+                names=", ".join(f"{item.group} ({item.cluster})" for item in last.values()),
+            )
+        )
+    return sorted(last.values(), key=lambda item: -item.time)
