@@ -320,6 +320,7 @@ nav:
           - development/decisions/0094-scheduled-backups.md
           - development/decisions/0095-restore-in-place.md
           - development/decisions/0096-queries-and-binary-logs.md
+          - development/decisions/0097-recovery-kit.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
