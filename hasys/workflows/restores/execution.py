@@ -13,7 +13,7 @@ from hasys.api.schema.node_steps import restore_steps
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model import cluster_level
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.data_restore import (
     Marker,
     Prepared,
@@ -26,6 +26,7 @@ from hasys.model.data_restore import (
 )
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.placement_records import Phase
+from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.model.postgresql_restore import RecoveryResult
 from hasys.model.snapshots import format_time, select_snapshot
 from hasys.util.waiting import Attempts, timed_out
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 OPTIONAL_BACKUP_SECONDS = 300.0
 """The time by which a backup of the damaged data may delay a restore that also keeps that data in the quarantine."""
 STOP_RETRY_SECONDS = 60.0
+_MOVING_CODES = ("placement.already_moving", "placement.already_stopping")
 _Result = TypeVar("_Result")
 _Operation = pb.OperationSpec
 
@@ -74,8 +76,19 @@ class GroupRestore:
         )
         for note in prepared.notes:
             self._on_progress(note)
+        try:
+            await self._finish_preparation(cluster, prepared, backs_up=backs_up)
+        except Refused:
+            await self._discard(cluster)
+            raise
+
+    async def _finish_preparation(self, cluster: Client, prepared: Prepared, *, backs_up: bool) -> None:
+        plan = self._plan
         if plan.database is not None:
             self._recovery = await plan.database.prepare(cluster)
+            if self._recovery.is_copy:
+                warning = read_only_message(self._group, plan.database.database.resource.spec.backup.stanza)
+                self._on_progress(msg("cli_member.warning", "warning: {message}", message=warning))
         if plan.subject.is_unfinished:
             return
         self._needs_exact_backup = not prepared.can_keep
@@ -190,11 +203,16 @@ class GroupRestore:
         await self._give_up(cluster, before)
         return failure
 
-    async def _give_up(self, cluster: Client, before: Subject) -> None:
-        """Withdraw the restore, and return the group to its earlier state."""
+    async def _discard(self, cluster: Client) -> None:
         with suppress(Refused):
             if self._plan.node in (await load_subject(cluster, self._group)).reachable:
+                if self._plan.database and self._recovery:  # First, or it could be restored without the files.
+                    await self._plan.database.discard(cluster)
                 await call_step(cluster, self._plan.node, restore_steps.cancel(self._group), COMMAND)
+
+    async def _give_up(self, cluster: Client, before: Subject) -> None:
+        """Withdraw the restore, and return the group to its earlier state."""
+        await self._discard(cluster)
         with suppress(Refused):
             if before.active and not self._has_older_programs:
                 await self._run(cluster, _Operation(type=_Operation.Start))
@@ -247,6 +265,8 @@ class GroupRestore:
             ).status
             if status.state == "Succeeded":
                 return
+            if not any(item.code in _MOVING_CODES for item in iter_coded_messages(get_prose(status, "message"))):
+                break
         raise OperationFailed(get_prose(status, "message"))
 
 

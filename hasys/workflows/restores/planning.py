@@ -166,6 +166,7 @@ def plan_restore(
         for path in snapshot.directories
         if path not in paths
     ]
+    until = until if until > snapshot.time else 0.0  # The time of a backup is displayed without its fraction.
     return _complete(subject, node, Source(snapshot.time, snapshot.id, until), paths, accept_loss, warnings)
 
 

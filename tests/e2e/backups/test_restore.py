@@ -193,12 +193,16 @@ def test_lone_survivor_waits_for_the_repository_and_restores_without_a_leader() 
         with site.restoring_until(partial(site.is_restored, active, 20)):
             site.cluster.machine(active).power_off()
             away = site.backups.path.rename(site.backups.path.with_name("away"))
-        until(lambda: "hasys data restore shop'" in on_survivor("status").stdout, 60, "the status to name the way out")
+        until(
+            lambda: has_message(on_survivor("status", "-o", "json").stdout, "data_restore.unfinished"),
+            60,
+            "the status to name the way out",
+        )
         assert not site.starts()
         away.rename(site.backups.path)
         site.expect_start("good")
-        result = on_survivor("data", "restore", "shop", "--undo", "--yes")
-        assert not result.returncode, result.stderr
+        undo = site.cluster.command("data", "restore", "shop", "--undo", "--yes")
+        site.cluster.machine(site.other(active)).run(*undo, timeout=180)
         site.expect_start("evil")
 
 
