@@ -66,7 +66,7 @@ _PATTERNS: dict[type[RepositoryError], str] = {
     RepositoryUnreachable: r"connection (refused|reset|lost|closed)|no route to|is unreachable|timed out|i/o timeout"
     r"|no such host|not resolve|dial tcp|unable to start the sftp|is not connected"
     r"|stale (NFS )?file handle|host is down",
-    RepositoryMissing: r"repository does not exist|open config file.*(no such file|does not exist)",
+    RepositoryMissing: r"(repository|bucket) does not exist|open config file.*(no such file|does not exist)",
     RepositoryDamaged: r"verification failed|contains errors|damaged|invalid data|not found in (repository|index)"
     r"|nonce is invalid|does not match|(Load|Read\w*)\(<(data|index)/.*(no such file|not exist|EOF|too short)",
 }

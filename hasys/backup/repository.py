@@ -37,6 +37,7 @@ STALE_LOCK_SECONDS = 30 * 60
 _TRANSFERS = ("backup", "restore", "check", "forget", "prune")
 _ID = re.compile(r"[0-9a-f]{4,64}")
 _NO_SNAPSHOT = re.compile(r"no matching ID|not a snapshot id|<snapshot/\w+>.*(no such file|not exist)|load snapshot")
+_NO_SFTP_SESSION = re.compile(r"unable to start the sftp session")
 _NO_FILE = re.compile(r"not found in snapshot")
 
 
@@ -216,7 +217,21 @@ class Repository:
             view,
             expected_files or {},
         )
-        return await run_helper(job, self.location, self._cgroup)
+        result = await run_helper(job, self.location, self._cgroup)
+        if result.status and _NO_SFTP_SESSION.search(result.stderr):
+            return Result(result.argv, result.status, b"", await self._ask_ssh(environment) + result.stderr_bytes)
+        return result
+
+    async def _ask_ssh(self, environment: Mapping[str, str]) -> bytes:
+        """Return why ssh cannot connect. restic does not always pass that on."""
+        with suppress(CommandError):
+            if ssh := access.ssh_command(self.location, self._secrets.absolute()):
+                argv = [*ssh, "-s", "sftp"]
+                result = await async_commands.run(
+                    argv, timeout=QUERY_STALL_SECONDS, check=False, environment=environment
+                )
+                return result.stderr_bytes
+        return b""
 
     def _check(self, result: Result, snapshot: str = "") -> bytes:
         """Return the output of a run that has succeeded."""

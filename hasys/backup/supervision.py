@@ -19,15 +19,16 @@ from hasys.backup.errors import DENIED_PATTERN, FULL_PATTERN
 from hasys.backup.jobs import ResticJob
 from hasys.drill import disk_space, namespaces
 from hasys.linux import procfs
+from hasys.util.waiting import wait_until
 
-POLL_SECONDS = 0.25
+POLL_SECONDS, INTERRUPT_SECONDS = 0.25, 5.0
 MIN_PROGRESS_BYTES, MIN_CPU_SHARE = 16 * 1024, 0.02
 """Less than this within the stall time is no progress. An idle Go program still wakes up and sends keep-alives."""
 CACHE_RESERVE_BYTES = 5 << 30
 """The cache leaves this much of its disk free, or a fifth of a small disk."""
 _CACHE_TOO_LARGE = -1
 _RETRY = re.compile(r"(.*) returned error, retrying after")
-_HOPELESS = re.compile(f"{FULL_PATTERN}|{DENIED_PATTERN}", re.IGNORECASE)
+_HOPELESS = re.compile(f"{FULL_PATTERN}|{DENIED_PATTERN}|bucket does not exist", re.IGNORECASE)
 _SOURCE_ERROR = re.compile(r'"during":"archival"|does not exist, skipping')
 
 
@@ -85,6 +86,9 @@ def _run(job: ResticJob, cache: str) -> int:
     if (status := _watch(job, pid, reader, check_disks)) is None:
         status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         return status if status >= 0 else 128 - status
+    if status not in (jobs.STALLED, jobs.UNREADABLE_DATA):
+        os.kill(pid, signal.SIGINT)  # It removes its lock, which would keep the other nodes out.
+        wait_until(lambda: os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT), INTERRUPT_SECONDS, 0.05)
     for process in procfs.process_tree(pid):  # Waiting for one that hangs in the kernel would never end.
         with suppress(ProcessLookupError):
             os.kill(process, signal.SIGKILL)

@@ -13,8 +13,9 @@ import pytest
 
 from hasys.backup import errors
 from hasys.backup import repository as repository_module
-from hasys.backup.jobs import View
-from hasys.backup.repository import Repository
+from hasys.backup.jobs import MIXED_DATA, SurveyJob, View
+from hasys.backup.repository import Repository, run_helper
+from hasys.directories.paths import RESTORE_MARKER
 from hasys.model.errors import NotFound
 from hasys.model.snapshots import METADATA_PATH, Snapshot
 from tests.support.backups.repositories import connect, create_repository, leave_lock, plain_restic
@@ -116,6 +117,20 @@ async def test_full_repository_can_be_read_and_emptied(site: Site, small_disk: P
     assert await repository.snapshots() == [first]
     await repository.forget([first.id], repack=False)
     await site.back_up(repository)
+
+
+async def test_repository_does_not_fill_the_disk_of_the_data(site: Site, small_disk: Path, tmp_path: Path) -> None:
+    (small_disk / "clone").mkdir()
+    (small_disk / "clone/large").write_bytes(bytes(2_000_000))
+    site.view = View({site.path: str(small_disk / "clone")})
+    with pytest.raises(errors.RepositoryFull, match=pattern("restic.disk_reserved")):
+        await site.back_up(connect(create_repository(small_disk / "repository"), tmp_path / "other"))
+
+
+async def test_survey_refuses_half_restored_files(site: Site, tmp_path: Path) -> None:
+    os.setxattr(site.clone, RESTORE_MARKER, b"")
+    result = await run_helper(SurveyJob(site.view, 0.0, str(tmp_path / "survey")), "web", None)
+    assert result.status == MIXED_DATA
 
 
 async def test_cache_gives_way_on_a_full_disk(site: Site, small_disk: Path, tmp_path: Path) -> None:

@@ -38,6 +38,7 @@ async def test_backup_and_errors(server: Callable[[Path], AbstractContextManager
         if server is append_only_server:
             with pytest.raises(errors.AccessDenied):
                 await repository.forget([snapshot.id])
+            assert not os.listdir(tmp_path / "served/locks")
         await repository.check()
         assert await repository.dump(snapshot.id, f"{data}/file") == b"content"
         with pytest.raises(errors.RepositoryMissing) as missing:
