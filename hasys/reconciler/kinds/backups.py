@@ -9,13 +9,14 @@ from hasys.reconciler.backups.interfaces import BACKUPS
 from hasys.reconciler.backups.secret_fetcher import SecretFetcher
 from hasys.reconciler.backups.service import BackupService
 from hasys.reconciler.components import Components
-from hasys.reconciler.drills.backups import FIND_SNAPSHOT
+from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
 from hasys.reconciler.drills.snapshots import find_snapshot
 
 
 async def wire(agent: Components) -> None:
     agent.services[BACKUPS] = service = BackupService(agent)
-    agent.services[FIND_SNAPSHOT] = partial(find_snapshot, agent.config)
+    finder: FindSnapshot = partial(find_snapshot, agent.config)
+    agent.services[FIND_SNAPSHOT] = finder
     agent.step_handlers.update(
         [
             backup_steps.back_up.handled_by(service.back_up),
