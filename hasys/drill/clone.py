@@ -21,6 +21,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from hasys.directories.paths import DRILL_CLONE, DRILL_WORKSPACE, METADATA_DIR
+from hasys.directories.storage.resync_backups import remove_tree
 from hasys.drill.disk_space import check_space_for_copy
 from hasys.model.value_class import value_class
 
@@ -237,6 +238,8 @@ def _remove(path: str) -> None:
             shutil.rmtree(path)
         else:
             os.unlink(path)
+    except RecursionError:
+        remove_tree(path)  # It is not the first choice, because it needs /proc on older kernels.
     except FileNotFoundError:
         return
 

@@ -105,3 +105,9 @@ def test_reserve_suits_the_disk_and_the_copy(
     assert disk_space.is_nearly_full("/srv") == is_full
     with nullcontext() if fits else pytest.raises(Refused):
         disk_space.check_space_for_copy("/srv", size << 30)
+
+
+def test_clone_of_any_depth_is_removed(tmp_path: Path) -> None:
+    subprocess.run(["mkdir", "-p", clone.CLONE_SUBDIR + "/d" * 1200], cwd=tmp_path, check=True)
+    clone.remove_clone(str(tmp_path))
+    assert not list(tmp_path.iterdir())
