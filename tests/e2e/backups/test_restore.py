@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
@@ -20,6 +21,8 @@ from hasys.model.data_restore import BEGUN, CHANGING
 from hasys.restore.marker import read_marker
 from hasys.util.files import read_or_empty
 from hasys.util.waiting import wait_until
+from tests.e2e.install.bare_machine import CommandResult
+from tests.e2e.manual.reader import Reader
 from tests.support.backups.lab import set_up_backups
 from tests.support.databases.restore import backed_up_database
 from tests.support.lab.environment import lab_or_skip
@@ -97,6 +100,10 @@ class Site:
 
     def restore(self, *options: str) -> str:
         return self.cluster.hasys("data", "restore", "shop", *options, timeout=120)
+
+    def type(self, machine: str, command: str, answers: str | None = None) -> CommandResult:
+        """Run a command of the guide, and confirm its plan."""
+        return CommandResult(status=0, output=self.cluster.hasys(*shlex.split(command)[1:], feed="y\n", timeout=120))
 
     def expect_refusal(self, code: str, *options: str) -> None:
         with pytest.raises(CommandFailed) as caught:
@@ -208,8 +215,24 @@ def test_lone_survivor_waits_for_the_repository_and_restores_without_a_leader() 
 
 @pytest.mark.deep
 @pytest.mark.timeout(600)
+@pytest.mark.page(
+    "guides/data-restore.md",
+    "Restore files",
+    "Copy files beside production",
+    "Restore the whole group",
+    "Undo a restore",
+)
 def test_damaged_repository_costs_no_downtime_and_a_failed_or_stopped_group_is_restored() -> None:
     with running_site() as site:
+        machine = site.cluster.machine(site.cluster.wait_running("shop"))
+        machine.run("sh", "-c", f"mkdir -p {PATH}/shop/invoices && cd {PATH}/shop && touch prices.ods invoices/1")
+        site.backups.take(site.other(machine.name))
+        machine.run("rm", "-r", f"{PATH}/shop")
+        page = Reader(site, "guides/data-restore.md")
+        page.values = {"09:00": "0s", "root/old": f"{machine.disk}/old"}
+        page.run_through("--out")
+        machine.run("ls", f"{PATH}/shop/prices.ods", f"{machine.disk}/old{PATH}/shop/invoices/1")
+
         active = site.write("dead")
         data = (site.backups.path / "data").rename(site.backups.path / "away")
         with pytest.raises(CommandFailed):
@@ -218,11 +241,12 @@ def test_damaged_repository_costs_no_downtime_and_a_failed_or_stopped_group_is_r
         data.rename(site.backups.path / "data")
         site.expect_refusal("data_restore.not_in_backup", "--latest", "--yes", f"{PATH}/absent")
 
+        assert site.backups.take(site.other(active)).mass_changes
         site.cluster.machine(active).kill_all(str(site.cluster.lab.record.data / "starts"))
         site.cluster.wait(
             lambda status: status["groups"][0]["phase"] in ("Failed", "Blocked"), 120, "the group to fail"
         )
-        site.restore("--latest", "--yes")
+        page.run_through("restore shop")  # It proposes the backup before the mass change.
         until(lambda: f"{FILES} good" in site.starts(), 30, "the restored service")
         site.expect_start("dead", "good")
 
@@ -230,6 +254,8 @@ def test_damaged_repository_costs_no_downtime_and_a_failed_or_stopped_group_is_r
         site.cluster.hasys("stop", "shop")
         site.restore("--backup", site.good, "--yes", "--on", site.other(active))
         site.expect_start("good")
+        page.run_through("--undo")
+        site.expect_start("evil")
 
 
 @pytest.mark.deep
