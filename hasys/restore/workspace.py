@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
+from hasys.directories.clone.location import remove_backup_clone
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage.resync_backups import remove_tree
 from hasys.linux.syscalls import call_libc
@@ -69,7 +70,7 @@ class Workspace:
         for _ in Attempts(math.inf, WATCH_SECONDS):
             for tree in disks:
                 inodes = os.statvfs(self._reach(tree.location))
-                if not has_space(self._reach(tree.location), 1) or inodes.f_favail < inodes.f_files // 100:
+                if not self._make_room(self._reach(tree.location), 1) or inodes.f_favail < inodes.f_files // 100:
                     self._refuse_for_space(tree.path, max(size, measure() - before))
             self._report(measure() - before, size)
 
@@ -167,7 +168,7 @@ class Workspace:
         for tree in copy.trees:
             root = Path(self._underlying[tree.path])
             growth[root.stat().st_dev] += max(0, _usage(self._reach(tree.location)) - sizes[tree.path])
-            if not has_space(root, growth[root.stat().st_dev]):
+            if not self._make_room(root, growth[root.stat().st_dev]):
                 self._refuse_for_space(tree.path, growth[root.stat().st_dev])
         return sizes, growth
 
@@ -182,7 +183,7 @@ class Workspace:
                 for path in selected:
                     if is_within(path, tree.path) and not os.path.lexists(staged / os.path.relpath(path, tree.path)):
                         raise not_in_backup_error(self._layout.group, path)
-                if not has_space(Path(self._underlying[tree.path]), size := _usage(staged)):
+                if not self._make_room(Path(self._underlying[tree.path]), size := _usage(staged)):
                     self._refuse_for_space(tree.path, size)
                 source, target = (stack.enter_context(opened(None, path)) for path in (str(staged), tree.path))
                 overlays[tree.path] = Overlay(
@@ -210,13 +211,21 @@ class Workspace:
             for area in self._areas(path):
                 self._reach(area).mkdir(mode=0o700, parents=True, exist_ok=True)
                 device = self._reach(area).stat().st_dev
-                if has_space(self._reach(area), claimed[device] + size):
+                if self._make_room(self._reach(area), claimed[device] + size):
                     areas[path] = area
                     claimed[device] += size
                     break
             else:
                 self._refuse_for_space(path, size)
         return areas
+
+    def _make_room(self, directory: Path, size: int) -> bool:
+        """Return whether ``size`` bytes fit, if necessary without the clones, which the next backup creates again."""
+        for path in self._underlying.values():
+            if not has_space(directory, size) and os.stat(path).st_dev == directory.stat().st_dev:
+                with opened(None, f"{path}/.") as root:
+                    remove_backup_clone(root, force=True)
+        return has_space(directory, size)
 
     def _refuse_for_space(self, path: str, size: int) -> NoReturn:
         raise Refused(

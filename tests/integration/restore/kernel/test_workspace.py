@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from hasys.directories.control_protocol import Directory
+from hasys.directories.paths import BACKUP_WORKSPACE
 from hasys.model.data_restore import RestoredFiles, Source
 from hasys.model.errors import Refused
 from hasys.restore import workspace as workspace_module
@@ -212,6 +213,14 @@ def test_present_file_does_not_become_a_setuid_program(scene: Scene, whole_group
         scene.workspace.install(scene.copy, False) if whole_group else scene.put_back()
         assert not os.fstat(present.fileno()).st_mode & stat.S_ISUID
     assert (scene.live / "tool").stat().st_mode & stat.S_ISUID
+
+
+def test_clone_for_backups_gives_way_only_on_a_full_disk(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    (clone := scene.live / BACKUP_WORKSPACE).mkdir()
+    scene.workspace.allocate({str(scene.live): 1})
+    assert clone.exists()
+    monkeypatch.setattr(workspace_module, "has_space", lambda path, size: not clone.exists())
+    assert scene.workspace.allocate({str(scene.live): 1}).trees[0].location == str(scene.staged)
 
 
 def test_copy_goes_to_the_data_directory_or_nowhere_on_a_full_disk(
