@@ -58,6 +58,12 @@ class Marker:
     phase: str = BEGUN
     sequence: int = 0
     """Orders the markers that an interruption has left on the directories of a group."""
+    changed: tuple[int, ...] = ()
+    """The checksums of the paths whose files may be mixed. The paths might not fit into an extended attribute."""
+    owner: str = ""
+    """Identifies the group, because the marker can outlive it or be copied with the files."""
+    database_timeline: int = 0
+    """The timeline of the database before the restore."""
 
     @property
     def is_unfinished(self) -> bool:

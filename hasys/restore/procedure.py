@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Protocol
+from zlib import crc32
 
+from hasys.model.coded_messages import msg
 from hasys.model.data_restore import ABANDONED, BEGUN, CHANGING, DONE, INSTALLING, Marker, Source
-from hasys.model.errors import HasysError
+from hasys.model.errors import HasysError, Refused
 
 
 class Steps(Protocol):
@@ -21,8 +23,8 @@ class Steps(Protocol):
     async def enter(self, marker: Marker) -> None:
         """Take note of a phase that all directories have recorded."""
 
-    async def obtain(self, marker: Marker) -> None:
-        """Make sure that this node has all the data to restore."""
+    async def obtain(self, marker: Marker) -> Sequence[str]:
+        """Make sure that this node has all the data to restore, and return the directories that it covers."""
 
     async def keep_previous(self, marker: Marker) -> Source: ...
 
@@ -35,14 +37,35 @@ class Steps(Protocol):
         """Prepare the start of the service on its unchanged data."""
 
 
-def choose_marker(found: Sequence[Marker | None], armed: Marker | None) -> Marker | None:
+class ForeignMarker(Refused):
+    """Another group has left a restore unfinished. Someone may have repaired and used the files since."""
+
+
+def choose_marker(found: Sequence[Marker | None], armed: Marker | None, owner: str = "") -> Marker | None:
     """Return the restore to carry out, given the markers of the directories and a new request."""
     newest = max(filter(None, found), key=lambda marker: marker.sequence, default=None)
-    if newest is None or armed is None or armed.id == newest.id:
-        return newest or armed
-    if newest.is_unfinished:  # An undo must not return to the mixed files.
-        return replace(armed, sequence=newest.sequence, phase=CHANGING, previous=newest.previous)
-    return replace(armed, sequence=newest.sequence)
+    if newest is None:
+        return armed
+    is_own = newest.owner in ("", owner)
+    changed = () if newest.phase in (DONE, ABANDONED) else newest.changed
+    if armed is not None and armed.id != newest.id:
+        if is_own and newest.is_unfinished:  # An undo must not return to the mixed files.
+            armed = replace(armed, phase=CHANGING, previous=newest.previous)
+        return replace(armed, sequence=newest.sequence, changed=changed)
+    if changed and not is_own:
+        raise ForeignMarker
+    return newest if is_own else replace(newest, phase=ABANDONED)
+
+
+async def _obtain(marker: Marker, paths: Sequence[str], steps: Steps) -> Marker:
+    """Get the data, and note the directories that it replaces. They must include those that are already mixed."""
+    covered = await steps.obtain(marker)
+    for path in paths:
+        if crc32(path.encode()) in marker.changed and path not in covered:
+            raise Refused(
+                msg("data_restore.still_mixed", "this backup lacks {path}, which is partly restored", path=path)
+            )
+    return replace(marker, changed=tuple(crc32(path.encode()) for path in covered))
 
 
 async def carry_out(marker: Marker, paths: Sequence[str], steps: Steps) -> None:
@@ -58,16 +81,18 @@ async def carry_out(marker: Marker, paths: Sequence[str], steps: Steps) -> None:
     marker, is_repeated = await advance(marker, marker.phase), marker.is_unfinished
     if marker.phase == BEGUN:
         try:
-            await steps.obtain(marker)
+            obtained = await _obtain(marker, paths, steps)
             previous = marker.previous if marker.previous.time else await steps.keep_previous(marker)
         except HasysError as error:
+            if marker.changed:
+                raise
             await steps.abandon(marker, error)
             marker = await advance(marker, ABANDONED)
         else:
-            marker = await advance(replace(marker, previous=previous), CHANGING)
+            marker = await advance(replace(obtained, previous=previous), CHANGING)
     if marker.is_unfinished and marker.phase != INSTALLING:
         if is_repeated:
-            await steps.obtain(marker)
+            marker = await advance(await _obtain(marker, paths, steps), CHANGING)
         await steps.replace_files(is_repeated=is_repeated)
         marker = await advance(marker, INSTALLING if marker.database else DONE)
     if marker.phase == INSTALLING:

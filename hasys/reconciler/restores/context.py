@@ -40,6 +40,8 @@ class RestoreContext:
         self.job: Job[Any] | None = None
         """The work on the copies that a request has started."""
         self.problem = ""
+        self.threads = anyio.CapacityLimiter(4)
+        """A start must not wait for the shared threads, which the hung disk of another group may occupy."""
         self._state_dir = str(agent.config.data_dir.absolute() / STATE_DIR / name)
         self._unsent: pb.RestoreStatus | None = None
 
@@ -77,12 +79,12 @@ class RestoreContext:
 
     async def read(self, name: str) -> Marker | None:
         return await to_thread.run_sync(
-            read_record, self._state_dir, self._qualify(name), Marker, abandon_on_cancel=True
+            read_record, self._state_dir, self._qualify(name), Marker, abandon_on_cancel=True, limiter=self.threads
         )
 
     async def write(self, name: str, marker: Marker | None) -> None:
         """Store or remove a record. Raises ``OSError``."""
-        await to_thread.run_sync(write_record, self._state_dir, self._qualify(name), marker)
+        await to_thread.run_sync(write_record, self._state_dir, self._qualify(name), marker, limiter=self.threads)
 
     async def list_kept(self) -> tuple[str, ...]:
         return await to_thread.run_sync(list_kept, self._state_dir, self.agent.quarantine, abandon_on_cancel=True)

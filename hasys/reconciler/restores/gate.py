@@ -14,8 +14,11 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.config_file_start_order import predecessors
+from hasys.api.schema.group_backups import owner_of
 from hasys.directories.control_protocol import Directory
 from hasys.directories.fuse import mount
+from hasys.directories.paths import RESTORE_MARKER
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import (
     ABANDONED,
@@ -33,7 +36,7 @@ from hasys.reconciler.restores.context import ARMED, LAST, RestoreContext
 from hasys.reconciler.restores.job import Job
 from hasys.resources.driver import State
 from hasys.restore.marker import read_marker, write_marker
-from hasys.restore.procedure import carry_out, choose_marker
+from hasys.restore.procedure import ForeignMarker, carry_out, choose_marker
 from hasys.restore.records import Copy
 from hasys.restore.workspace import Workspace
 from hasys.util.waiting import Attempts
@@ -68,6 +71,11 @@ class Gate:
         A request must not outlive a start elsewhere, because it would then discard new data. One with a database is
         valid for exactly as long as the committed restore of that database, which survives a reboot.
         """
+        if marker is not None:
+            database = _find_database(self._context, marker)
+            marker = replace(
+                marker, owner=owner_of(self._context.group), database_timeline=database.record.line if database else 0
+            )
         has_database = marker is not None and bool(marker.database)
         await self._context.write(ARMED, marker if has_database else None)
         self._armed, self._armed_epoch = None if has_database else marker, self._context.group.status.assignment.epoch
@@ -110,8 +118,21 @@ class Gate:
 
     async def _check(self, directories: Sequence[Directory], epoch: int) -> None:
         context, paths = self._context, [directory.path for directory in directories]
-        found = await to_thread.run_sync(_read_markers, paths, abandon_on_cancel=True)
-        if marker := choose_marker(found, await self._take_armed(epoch)):
+        found = await to_thread.run_sync(_read_markers, paths, abandon_on_cancel=True, limiter=context.threads)
+        try:
+            marker = choose_marker(found, await self._take_armed(epoch), owner_of(context.group))
+        except ForeignMarker:
+            raise Refused(
+                msg(
+                    "data_restore.foreign_marker",
+                    "a former group did not finish restoring these files; run 'hasys data restore {group}', or if "
+                    "you have repaired them, run: setfattr -x {attribute} {paths}",
+                    group=context.name,
+                    attribute=RESTORE_MARKER,
+                    paths=" ".join(shell_word(path) for path, item in zip(paths, found, strict=True) if item),
+                )
+            ) from None
+        if marker is not None:
             self._installation = installation = Installation(context, directories, marker)
             if context.job is not None:
                 await context.job.cancel_and_wait()
@@ -168,7 +189,7 @@ class Installation:
         self.report_progress()
 
     async def write_marker(self, path: str, marker: Marker | None) -> None:
-        await to_thread.run_sync(write_marker, path, marker, abandon_on_cancel=True)
+        await to_thread.run_sync(write_marker, path, marker, abandon_on_cancel=True, limiter=self._context.threads)
 
     async def enter(self, marker: Marker) -> None:
         self.marker = marker
@@ -180,11 +201,12 @@ class Installation:
         except OSError as e:  # The service matters more than the record for an undo.
             log.warning("%s: cannot record the restore: %s", self._context.name, e)
 
-    async def obtain(self, marker: Marker) -> None:
+    async def obtain(self, marker: Marker) -> Sequence[str]:
         self._begin("Fetching")
         if marker.database and not await _is_database_committed(self._context, marker):
             raise _no_database_error(marker)
         self._copy = await self._copies.obtain(marker.source, time.time() if marker.phase == BEGUN else None)
+        return [tree.path for tree in self._copy.trees]
 
     async def keep_previous(self, marker: Marker) -> Source:
         self._begin("Keeping")
@@ -197,9 +219,11 @@ class Installation:
         await self._copies.call(Workspace.install, self._copy, is_repeated)
 
     async def wait_for_database(self, marker: Marker) -> None:
-        """Let the database start. No other node has started it since the commit, so that installs its restored data."""
+        """Let the database start, provided that it has installed its restored data or will do so now."""
         agent, name = self._context.agent, self._context.name
-        if marker.node != agent.node:
+        database = _find_database(self._context, marker)
+        is_installed = database is not None and database.record.line != marker.database_timeline
+        if not (is_installed or await _is_database_committed(self._context, marker)):
             raise _no_database_error(marker)
         self.awaits_database = True
         try:

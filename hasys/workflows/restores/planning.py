@@ -42,6 +42,7 @@ class Subject:
     reachable: frozenset[str]
     level: int
     has_leader: bool = True
+    dependents: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -125,8 +126,14 @@ async def load_subject(cluster: Client, name: str) -> Subject:
     has_leader = bool(stored.metadata.name)  # An agent knows only the level of the cluster.
     nodes = {obj.node.metadata.name for obj in objects if obj.node.status.state != NodeState.LOST or not has_leader}
     reachable = frozenset(node.name for node in group.spec.nodes if node.name in nodes)
+    dependents = tuple(obj.group.metadata.name for obj in objects if name in obj.group.spec.needs)
     return Subject(
-        group, tuple(filter(None, map(unwrap_resource, members))), reachable, stored.status.level, has_leader
+        group,
+        tuple(filter(None, map(unwrap_resource, members))),
+        reachable,
+        stored.status.level,
+        has_leader,
+        dependents,
     )
 
 
@@ -239,6 +246,15 @@ def _complete(
                 "data_restore.not_covered",
                 "not in the backup, and left unchanged: {names}",
                 names=", ".join(sorted(unchanged)),
+            )
+        )
+    if subject.dependents:
+        warnings.append(
+            msg(
+                "data_restore.dependents",
+                "these groups need {group} and are not restored; restart them afterwards: {names}",
+                group=subject.name,
+                names=", ".join(subject.dependents),
             )
         )
     return Plan(subject, node, source, paths, database, accept_loss, tuple(warnings))

@@ -187,6 +187,7 @@ def test_power_loss_at_each_step_never_starts_the_service_on_mixed_files(cuts_bo
             site.cluster.restore(60)
             site.cluster.wait_settled("shop", timeout=90)
             site.expect_start(*versions)
+            assert not any(map(site.phase, site.cluster.nodes))
         site.restore("--undo", "--yes")
         site.expect_start("evil")
 

@@ -55,9 +55,10 @@ class Node:
     async def enter(self, marker: Marker) -> None:
         self.marker = marker
 
-    async def obtain(self, marker: Marker) -> None:
+    async def obtain(self, marker: Marker) -> tuple[str, ...]:
         self._fail_at("obtain")
         self._data = marker.source.backup
+        return PATHS[:1] if self._fault == "partial" else PATHS
 
     async def keep_previous(self, marker: Marker) -> Source:
         self._fail_at("keep")
@@ -122,6 +123,24 @@ async def test_marker_that_returns_after_a_power_loss_does_not_revert_later_writ
     second = Node(replace(first.states[-2], files=("b", "b")), "")
     assert await second.start(None)
     assert second.states[-1] == Replica(("b", "b"))
+
+
+async def test_backup_that_lacks_a_mixed_directory_does_not_finish_a_restore() -> None:
+    first = Node(Replica(), "replace")
+    assert not await first.start(Marker("1", "n1", Source(1.0, "a")))
+    assert not await Node(first.states[-1], "partial").start(Marker("2", "n1", Source(1.0, "b")))
+
+
+async def test_marker_of_a_former_group_replaces_nothing_without_a_request_and_a_copy() -> None:
+    former = Node(Replica(), "replace")
+    assert not await former.start(Marker("1", "n1", Source(1.0, "a"), owner="former"))
+    repaired = replace(former.states[-1], files=("b", "b"), is_durable=True)
+    node, request = Node(repaired, ""), Marker("2", "n1", Source(1.0, "a"))
+    assert (await node.start(None), node.states) == (False, [repaired])
+    assert not await Node(repaired, "keep").start(request)
+    assert (await node.start(request), node.marker.previous.copy) == (True, "b")
+    only_begun = Node(former.states[1], "")
+    assert (await only_begun.start(None), only_begun.states[-1]) == (True, Replica())
 
 
 async def test_restore_over_an_unfinished_one_can_be_undone_to_the_original_data() -> None:
