@@ -141,6 +141,9 @@ class GroupSchedule:
         if self._own is not None:
             times = [int(item.time) for item in self._own if item.reason != UNDO]
         last = max((item for item in times if item <= now + CLOCK_TOLERANCE_SECONDS), default=None)
+        restore = self._host.group.status.restore
+        if restore.phase == "Restored" and last is not None and last < restore.updated.seconds <= now:
+            last = min(last, restore.updated.seconds - self._every)  # The newest backup may have the damaged data.
         return waited if last is None else max(now - last, waited) - self._every
 
     def _next_due(self) -> int:

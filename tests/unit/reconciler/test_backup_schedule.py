@@ -117,7 +117,9 @@ class Host:
             raise Unavailable
         status.node = self.node
         self.repository.reports += 1
-        self.repository.group = pb.Group(spec=self.group.spec, status=pb.GroupStatus(backup=status))
+        self.repository.group = pb.Group(
+            spec=self.group.spec, status=pb.GroupStatus(backup=status, restore=self.group.status.restore)
+        )
 
 
 @pytest.fixture
@@ -133,6 +135,12 @@ async def test_standby_keeps_the_interval_across_restarts(world: World) -> None:
     assert await world.run(0.5) == ["n2"]
     assert (world.events, world.checks, world.group.status.backup.backup_count) == ([COMPLETED], 1, 3)
     assert world.reports <= 10
+
+
+async def test_one_backup_follows_a_restore_at_once(world: World) -> None:
+    await world.run(0.2)
+    world.group.status.restore.MergeFrom(pb.RestoreStatus(phase="Restored", updated={"seconds": int(world.now())}))
+    assert await world.run(0.5) == ["n2"]
 
 
 async def test_lone_survivor_continues_from_the_repository(world: World) -> None:
