@@ -158,3 +158,25 @@ def test_backups_continue_beside_a_sandbox_and_a_damaged_one_fails_the_drill(sit
     for pack, content in contents.items():
         pack.write_bytes(content)
     assert [step["outcome"] for step in site.cluster.group("db")["drill"]["steps"]] == ["Failed"]
+
+
+@pytest.mark.deep
+def test_group_is_restored_to_a_second_across_a_failover_and_then_to_a_later_one(site: Site) -> None:
+    """The second restore needs the logs of the original history, whose file names the first one has used again."""
+    site.backups.take(site.standby)
+    site.sql("insert d.t values (2)")
+    site.cluster.lab.power_off(site.active)
+    until(lambda: site.cluster.machine(site.standby).processes("mariadbd"), 120, "the failover")
+    site.cluster.restore()
+    site.settle()
+    targets = []
+    for row in (3, 4):
+        site.sql(f"insert d.t values ({row})")
+        targets.append(format_time(next_second()))
+    site.sql("drop table d.t")
+    for target, rows in zip(targets, ("123", "1234"), strict=True):
+        command = site.cluster.command("data", "restore", "db", "--time", target, "--yes")
+        output = site.cluster.lab.client.run("sh", "-c", '"$@" 2>&1', "-", *command, timeout=300)
+        site.settle()
+        assert site.sql("select n from d.t; insert d.t values (9)") == list(rows)
+    assert has_message(" ".join(output.split()), "mariadb_replay.other_files")
