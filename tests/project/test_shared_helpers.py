@@ -44,6 +44,8 @@ OWN_RENAMES = {
     "portable/files.py:": "the primitives of the helper",
     "portable/windows/service_host.py:_write": "it rotates a log",
     "resources/postgresql/restore/wal_truncation.py:truncate_wal": "it moves a segment to another timeline",
+    "restore/export.py:finish": "it renames directories",
+    "restore/files.py:_replace": "it must not resolve a path in a tree that other users can change",
     "util/files.py:replace_files": "the helper",
     "util/files.py:replace_symlink": "the helper",
 }
