@@ -126,7 +126,7 @@ class Gate:
                 msg(
                     "data_restore.foreign_marker",
                     "a former group did not finish restoring these files; run 'hasys data restore {group}', or if "
-                    "you have repaired them, run: setfattr -x {attribute} {paths}",
+                    "you have repaired them, delete the group, and on each node run: setfattr -x {attribute} {paths}",
                     group=context.name,
                     attribute=RESTORE_MARKER,
                     paths=" ".join(shell_word(path) for path, item in zip(paths, found, strict=True) if item),

@@ -154,8 +154,10 @@ class GroupRestore:
         except Refused as error:
             raise Refused(
                 msg(
-                    "data_restore.cannot_keep",
-                    "the present data fits neither on {node} nor into the repository; make room in either: {error}",
+                    "data_restore.no_room_to_keep",
+                    "{node} has no room to keep the present data, and its backup failed: {error}; free some space, or "
+                    "mount a spare disk at restores/{group}/copies in the data directory of hasys",
+                    group=self._group,
                     node=self._plan.node,
                     error=error,
                 )

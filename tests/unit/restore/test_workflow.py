@@ -148,6 +148,6 @@ async def test_data_that_fits_nowhere_is_not_replaced(
     monkeypatch: pytest.MonkeyPatch, room: int, requests: str
 ) -> None:
     node = LoneNode(monkeypatch, False, room)
-    with pytest.raises(Refused, match=pattern("data_restore.cannot_keep")):
+    with pytest.raises(Refused, match=pattern("data_restore.no_room_to_keep")):
         await node.restore()
     assert node.log == requests.split()
