@@ -29,7 +29,7 @@ export function BackupProblems({
   return (
     <>
       {first && (
-        <Alert color="red" title={t('data.massChangeTitle')}>
+        <Alert color="red" c="var(--bad)" title={t('data.massChangeTitle')}>
           <p>
             {t('data.massChange', { share: percent(first.changedShare * 100), time: fullTime(first.time) })}{' '}
             {before && t('data.massChangeAdvice', { time: fullTime(before.time) })}
@@ -51,12 +51,12 @@ export function BackupProblems({
         </Alert>
       )}
       {problems.length > 0 && (
-        <Alert color="yellow" title={t('data.state_warning')}>
+        <Alert color="yellow" c="var(--warn)" title={t('data.state_warning')}>
           {toParagraphs(problems)}
         </Alert>
       )}
       {gaps.length > 0 && (isSetUp(view) || !canBackUp(view)) && (
-        <Alert color="yellow" title={t('data.notCovered')}>
+        <Alert color="yellow" c="var(--warn)" title={t('data.notCovered')}>
           {toParagraphs(gaps)}
         </Alert>
       )}

@@ -15,12 +15,14 @@ export interface BackupAction {
 interface BackupTableProps {
   /** Oldest first. */
   backups: readonly GroupBackupInfo[]
+  /** False for a group that has only a database, which is restored to a time instead. */
+  canRestore: boolean
   /** Absent if the user can only look. */
   onAction?: (action: BackupAction) => void
 }
 
 /** List backups, newest first, and mark those on both sides of a mass change. */
-export function BackupTable({ backups, onAction }: BackupTableProps) {
+export function BackupTable({ backups, canRestore, onAction }: BackupTableProps) {
   const { t, time, fullTime, bytes, number } = useI18n()
   const rows = useMemo(() => [...backups].reverse(), [backups])
   const describe = (backup: GroupBackupInfo) => {
@@ -41,7 +43,7 @@ export function BackupTable({ backups, onAction }: BackupTableProps) {
       ),
     },
     { id: 'changed', header: t('data.changed'), cell: (backup) => <ChangedShare backup={backup} /> },
-    { id: 'note', header: t('data.note'), width: 220, minViewport: 900, cell: describe },
+    { id: 'note', header: t('data.note'), width: 205, minViewport: 900, cell: describe },
     ...(
       [
         ['files', (backup) => number(Number(backup.files))],
@@ -50,6 +52,7 @@ export function BackupTable({ backups, onAction }: BackupTableProps) {
       ] satisfies [string, Column<GroupBackupInfo>['cell']][]
     ).map(([id, cell]) => ({ id, cell, header: t(`data.${id}`), ...DETAIL_COLUMN })),
   ]
+  const actions: BackupAction['name'][] = canRestore ? ['test', 'restore'] : ['test']
   if (onAction)
     columns.push({
       id: 'actions',
@@ -57,7 +60,7 @@ export function BackupTable({ backups, onAction }: BackupTableProps) {
       width: 140,
       alignRight: true,
       cell: ({ id }) =>
-        (['test', 'restore'] as const).map((name) => (
+        actions.map((name) => (
           <Button
             key={name}
             size="compact-xs"
@@ -80,7 +83,7 @@ export function BackupTable({ backups, onAction }: BackupTableProps) {
   )
 }
 
-const DETAIL_COLUMN = { width: 95, minViewport: 1200, alignRight: true } as const
+const DETAIL_COLUMN = { width: 90, minViewport: 1200, alignRight: true } as const
 
 function ChangedShare({ backup }: { backup: GroupBackupInfo }) {
   const { percent } = useI18n()

@@ -72,6 +72,7 @@ export function FileChoice({ pointOption, paths, onChange, ...group }: FileChoic
             aria-label={t('data.filter')}
             placeholder={t('data.filter')}
             value={filter}
+            onKeyDown={(event) => event.key === 'Enter' && event.preventDefault()} // It would start the restore.
             onChange={(event) => setFilter(event.currentTarget.value)}
           />
         </div>

@@ -98,7 +98,11 @@ function Content(group: GroupProps) {
             )}
           </div>
           <Failure text={listing.error?.message} />
-          <BackupTable backups={backups} onAction={onAction} />
+          <BackupTable
+            canRestore={view.backup.directories.length > 0}
+            backups={backups}
+            onAction={onAction}
+          />
         </>
       ) : (
         <Panel title={t('data.settings')}>
@@ -151,9 +155,11 @@ function Actions({ onAction, ...group }: GroupProps & { onAction: (action: Backu
       )}
       {view.backup && (
         <>
-          <Button variant="default" onClick={() => onAction({ name: 'restore', backup })}>
-            {t('data.restore')}
-          </Button>
+          {view.backup.directories.length > 0 && (
+            <Button variant="default" onClick={() => onAction({ name: 'restore', backup })}>
+              {t('data.restore')}
+            </Button>
+          )}
           <Button loading={backUp.isPending} onClick={() => backUp.mutate()}>
             {t('repair.backup')}
           </Button>

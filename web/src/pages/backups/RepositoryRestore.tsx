@@ -125,8 +125,10 @@ function GroupForm({ cluster, access, group, backups, onClose }: GroupFormProps)
   const proposed = change ? backups.find(({ id }) => id === change.lastIntact) : getLatest(backups)
   const [point, setPoint] = useState<RestorePoint>({ backup: proposed?.id })
   const [addresses, setAddresses] = useState<string[]>([])
+  // With the ID of the newest backup, PostgreSQL would lose the commits that were archived after it.
+  const isLatest = point.backup === getLatest(backups)?.id
   const command = [
-    ...['data', 'restore', group, access.option, toPointOption(point)],
+    ...['data', 'restore', group, access.option, isLatest ? '--latest' : toPointOption(point)],
     ...addresses.map((address) => `--address=${address}`),
   ]
   const changes = backups.filter((backup) => backup.massChange).map((backup) => fullTime(backup.time))

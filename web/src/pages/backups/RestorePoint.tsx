@@ -10,7 +10,7 @@ export interface RestorePoint {
   readonly time?: number
 }
 
-/** Return the option that selects the point. It is never `--latest`, which could change after the plan. */
+/** Return the option that selects the point. Unlike `--latest`, it cannot change its meaning after the plan. */
 export function toPointOption({ backup, time }: RestorePoint): string {
   if (backup) return `--backup=${backup}`
   return time ? `--time=${new Date(time).toISOString().slice(0, 19)}+00:00` : ''
