@@ -17,7 +17,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import NODE, ObjectNameParam
+from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.drill_report import format_kept_sandbox
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
 from hasys.cli.terminal_encoding import decode_argument
@@ -32,11 +32,11 @@ from hasys.workflows.drill import cancel_drill, inspect_in_drill, run_drill, san
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
 
 
-class _GroupOrCommandParam(ObjectNameParam):
+class _GroupOrCommandParam(CompletedNameParam):
     """The names of groups, except that a command follows the first one after ``--exec``."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        return str(value) if ctx and ctx.params.get("is_client") is True else super().convert(value, param, ctx)
+        return str(value) if ctx and ctx.params.get("is_client") is True else GROUP.convert(value, param, ctx)
 
 
 @click.command()
