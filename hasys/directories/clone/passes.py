@@ -26,7 +26,7 @@ SHORT_PASS_SECONDS = 0.03
 """After a pass as short as this, further ones would gain nothing."""
 HOPELESS_PASS_SECONDS, MAX_FREEZES = 0.5, 8
 """After a longer pass, or after so many failures, a freeze would only delay the application."""
-RETRY_SECONDS, PATIENCE_SECONDS, MIN_ATTEMPTS = 1.0, 60.0, 3
+RETRY_SECONDS, RETRY_TIMEOUT_SECONDS, MIN_ATTEMPTS = 1.0, 60.0, 3
 """The pause between two attempts, and the time and the number after which no further one is made."""
 WALK_NICE = 5
 """The lowest priority would delay the application, because a copy holds locks of the file system."""
@@ -160,7 +160,7 @@ class GroupCloner:
             result = self._run_final_pass() if is_promising else _too_slow_message()
             if isinstance(result, CloneReady):
                 return result
-            is_overdue = attempt >= MIN_ATTEMPTS and time.monotonic() - began > PATIENCE_SECONDS
+            is_overdue = attempt >= MIN_ATTEMPTS and time.monotonic() - began > RETRY_TIMEOUT_SECONDS
             if is_overdue or self._freezes >= MAX_FREEZES:
                 break
         raise Refused(
