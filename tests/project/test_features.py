@@ -36,6 +36,7 @@ IDS = [
     "K6",
     "K7",
     "K9",
+    "K10",
 ]
 FEATURES = feature_rows()
 
