@@ -20,7 +20,7 @@ from hasys.node.preparation.file_copy import copy_files
 from hasys.node.preparation.file_survey import FileSurvey
 from hasys.node.preparation.inventory import Inventory
 from tests.support.messages import has_message, is_message
-from tests.unit.node.preparation.test_files import NO_PACKAGES, open_files, write
+from tests.support.surveyed_files import NO_PACKAGES, open_files, write
 
 pytestmark = pytest.mark.anyio
 

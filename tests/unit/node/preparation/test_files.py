@@ -8,33 +8,21 @@ from typing import Any
 
 import pytest
 
-from hasys.comparison.config_text import Digester
-from hasys.comparison.examination import Examiner
-from hasys.comparison.machine import Machine
-from hasys.comparison.packages import open_database
 from hasys.model.errors import Refused
 from hasys.model.preparation import Needs
 from hasys.node.preparation.blueprint import GROUP, USER, Blueprint
 from hasys.node.preparation.channel import Channel
-from hasys.node.preparation.entries import Files
 from hasys.node.preparation.file_copy import copy_files
 from hasys.node.preparation.file_plan import FilePlan, plan_files
 from hasys.node.preparation.file_survey import FileSurvey
-from hasys.node.preparation.inventory import Inventory
 from hasys.node.preparation.renumbering import change_owners
 from hasys.util.offers import MAX_READ_BYTES
 from tests.support.messages import pattern
+from tests.support.surveyed_files import NO_PACKAGES, open_files, write
 
 pytestmark = pytest.mark.anyio
 
-NO_PACKAGES = Inventory([], {})
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
-
-
-def open_files(node: str, *excluded: Path) -> Files:
-    machine = Machine()
-    machine.begin_pass(())
-    return Files(Examiner(machine, open_database(Machine("/absent")), Digester(b"", (node,))), map(str, excluded))
 
 
 class Source(Channel):
@@ -54,13 +42,6 @@ class Source(Channel):
 
     def plan(self) -> FilePlan:
         return plan_files(self.blueprint, open_files("n2"), NO_PACKAGES, ())
-
-
-def write(root: Path, files: dict[str, str]) -> Path:
-    for name, text in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_text(text)
-    return root
 
 
 async def test_tree_arrives_with_links_modes_and_attributes(tmp_path: Path) -> None:
