@@ -91,7 +91,8 @@ class Plan:
             if source not in self.without_data:
                 yield msg(
                     "bare_restore.plan_finish",
-                    "Finish the restore of {group}. Its data stays as it is.",
+                    "Finish the restore of {group}. Its data stays as it is; for another backup, first run "
+                    "'hasys data restore {group} --backup ID'.",
                     group=source.name,
                 )
                 continue
@@ -246,17 +247,23 @@ async def _check_old_cluster(plan: Plan, source: GroupSource) -> None:
 
 
 def _check_space(plan: Plan) -> Iterator[str]:
-    """Report what is certain not to fit, before any package is installed. Each step checks its own needs again."""
-    sizes = Counter({str(plan.config.data_dir): max((s.kit.index.size_bytes for s in plan.without_data), default=0)})
-    for source in plan.without_data:
-        sizes.update(
-            source.snapshot.directory_bytes if source.name not in plan.stages and source.has_own_snapshot else {}
-        )
+    """Report what does not fit, before any package is installed. Each step checks its own needs again."""
     needed, examples = Counter[Path](), dict[int, Path]()
-    for path, size in sizes.most_common():
+
+    def find_disk(path: str | Path) -> Path:
         directory = nearest_existing(Path(path))
-        needed[examples.setdefault(directory.stat().st_dev, directory)] += size
-    return (describe_lack_of_space(path, size) for path, size in needed.items() if not has_space(path, size))
+        return examples.setdefault(directory.stat().st_dev, directory)
+
+    needed[find_disk(plan.config.data_dir)] = sum({item.kit.index.size_bytes for item in plan.without_data})
+    for source in (item for item in plan.without_data if item.has_own_snapshot and item.name not in plan.stages):
+        sizes = [(find_disk(path), size) for path, size in source.snapshot.directory_bytes.items()]
+        for disk, size in sizes:
+            needed[disk] += size
+        # Until it is installed, the fetched copy lies on the same disk or on the spare one.
+        peak, spare = needed.copy(), find_disk(plan.config.data_dir / "restores" / source.name / "copies")
+        for disk, size in sizes:
+            peak[disk if has_space(disk, peak[disk] + size) else spare] += size
+        yield from (describe_lack_of_space(disk, size) for disk, size in peak.items() if not has_space(disk, size))
 
 
 async def _check_cluster(cluster: Client, plan: Plan) -> None:

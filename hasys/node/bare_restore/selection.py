@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection, Sequence
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.snapshots import UNDO, Snapshot, format_time
+
+DOUBT_SECONDS = 7 * 86400
+"""A mass change with which a service has run for this long was intended."""
 
 
 def list_history(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[Snapshot]:
@@ -24,11 +26,11 @@ def describe_doubts(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[str
 
 
 def _describe_mass_change(snapshots: Sequence[Snapshot], history: Sequence[Snapshot]) -> str:
-    """Ransomware can work for hours, and the backups continue after it. Only a restore ends the doubt."""
+    """Ransomware can work for hours, and the backups continue after it. A restore ends the doubt."""
     chosen = history[0]
     restores = (item.time for item in snapshots if item.reason == UNDO and item.owner == chosen.owner)
-    restored = max((time for time in restores if time < chosen.time), default=-math.inf)
-    first = next((item for item in history if item.mass_changes and item.time > restored), None)
+    since = max((chosen.time - DOUBT_SECONDS, *(time for time in restores if time < chosen.time)))
+    first = next((item for item in history if item.mass_changes and item.time > since), None)
     if first is None:
         return ""
     intact = first

@@ -37,11 +37,11 @@ def restore_onto_cluster(
         _show(plan, dialog)
         if dry_run:
             return
-        if yes and plan.doubts and not (latest or request.backup_id or request.time):
+        if plan.doubts and not (latest or request.backup_id or request.time):
             raise Refused(msg("cli_bare_restore.needs_choice", "nothing was changed; choose with --backup or --latest"))
         if not dialog.confirm(msg("cli_data_restore.confirm", "Restore?")):
             raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
-        _execute(plan, dialog, _format_command_line(request, passphrase_file, secret_file))
+        _execute(plan, dialog, _format_command_line(request, passphrase_file, secret_file) + " --latest" * latest)
 
 
 def _show(plan: Plan, dialog: TerminalDialog) -> None:

@@ -227,6 +227,14 @@ def _restore_group(plan: Plan, options: _Options, skipped: tuple[str, ...]) -> N
     software = run_even_alone(lambda cluster: plan_software(cluster, plan.subject, plan.source.backup, skipped))
     for line in software.describe():
         echo(line)
+    if plan.source.copy:
+        echo(
+            msg(
+                "cli_data_restore.undo_software",
+                "If that restore replaced settings or programs that are not listed here, each node has them in its "
+                "quarantine.",
+            )
+        )
     if not _confirm(options):
         return
     job = execution.GroupRestore(plan, echo, software)
