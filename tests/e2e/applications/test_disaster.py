@@ -132,7 +132,7 @@ def test_program_with_postgresql_returns_at_another_address(images, tmp_path):
         office = disaster.office
         office["n2"].run("systemctl stop ledger; pg_dropcluster --stop 15 main; pg_createcluster 15 main")
         office.wait_page(f"http://{ADDRESSES['n1']}:8080/", "entries=0")
-        office.sh("n1", f"hasys protect ledger --group ledger --address {VIP} --path /data/ledger/receipts --yes")
+        office.sh("n1", f"hasys protect ledger postgresql --group ledger --address {VIP} --yes")
         assert "entries=1" in office.get(f"http://{VIP}:8080/1")
         office.sh("n1", f"hasys data backup ledger {ACCESS} --yes")
         paths = ("/data/ledger", "/opt/ledger", "/etc/ledger.conf")

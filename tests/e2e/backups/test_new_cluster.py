@@ -6,12 +6,14 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
+from hasys.lab import database
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import LabError, until
 from hasys.linux import procfs
@@ -19,6 +21,8 @@ from hasys.node.config_discovery import CONFIG_VARIABLE
 from hasys.store.backup_restore import decode_backup
 from tests.support.backups.lab import set_up_backups
 from tests.support.backups.repositories import PASSPHRASE, plain_restic
+from tests.support.databases.postgresql import CONNINFO
+from tests.support.databases.restore import BackedUpDatabase, backed_up_database
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.replicated_directory import PATH, VIP, mount_node_disks
@@ -59,7 +63,11 @@ def remains(tmp_path_factory: pytest.TempPathFactory) -> Path:
         cluster.apply(MANIFEST)
         cluster.wait_redundant("shop")
         backups = set_up_backups(cluster, "shop", every="2h")
-        until(lambda: any(backups.path.glob("snapshots/" + "?" * 64)), 90, "the first backup")
+        backups.take("n2")
+        for node in cluster.nodes:  # Nothing may write to the repository while it is copied.
+            lab.power_off(node)
+        for lock in backups.path.glob("locks/*"):
+            lock.unlink()
         return shutil.copytree(backups.path, tmp_path_factory.mktemp("remains") / "repository")
 
 
@@ -111,6 +119,40 @@ def test_group_returns_with_its_data_and_the_group_that_it_needs(
 
 
 @pytest.mark.deep
+@pytest.mark.skipif(not (database.version() and shutil.which("pgbackrest")), reason="needs PostgreSQL and pgBackRest")
+def test_postgresql_returns_with_its_settings_and_leaves_the_old_stanza_alone(tmp_path: Path) -> None:
+    with backed_up_database() as old:
+        old.sql("insert into t values (7)")
+        old.back_up()
+        backups = set_up_backups(old.cluster, "db")
+        backups.take("n1")
+        for node in old.cluster.nodes:
+            old.cluster.lab.power_off(node)
+        shutil.copytree(backups.path, tmp_path / "restic")
+        subprocess.run(["mv", old.repository, old.cluster.machine("n1").disk / ".pgpass", tmp_path], check=True)
+    with lab_or_skip() as lab:
+        old.repository.parent.mkdir(mode=0o711, exist_ok=True)
+        lab.on_close(lambda: shutil.rmtree(old.repository.parent))
+        subprocess.run(["mv", tmp_path / old.repository.name, old.repository], check=True)
+        (stanza,) = (path.name for path in old.repository.glob("backup/*"))
+        files = {path: path.stat().st_mtime_ns for path in old.repository.glob(f"*/{stanza}/**/*")}
+        (cluster := Cluster(lab, nodes=("a", "b"))).start()
+        lab.record.data.chmod(0o711)
+        for node in cluster.nodes:
+            database.install(cluster.machine(node), starts=False)
+        cluster.wait_ready()
+
+        NewCluster(cluster, shutil.copytree(tmp_path / "restic", lab.record.data / "moved")).restore()
+
+        passwords = shutil.copy(tmp_path / ".pgpass", lab.record.data)
+        restored = BackedUpDatabase(cluster, f"{CONNINFO} passfile={passwords}", old.repository)
+        assert restored.sql("select n, current_setting('track_commit_timestamp') from t") == ["7|on"]
+        restored.wait_for_standbys(1)
+        restored.back_up()
+        assert {path: path.stat().st_mtime_ns for path in old.repository.glob(f"*/{stanza}/**/*")} == files
+
+
+@pytest.mark.deep
 def test_killed_command_is_repeated_and_never_restores_over_new_data(new: NewCluster) -> None:
     machine, log = new.cluster.machine("a"), new.repository.with_name("log")
 
@@ -124,12 +166,13 @@ def test_killed_command_is_repeated_and_never_restores_over_new_data(new: NewClu
         for pid in procfs.process_tree(process.pid)[::-1]:
             os.kill(pid, signal.SIGKILL)
 
+    snapshots = {*new.repository.glob("snapshots/*")}
     kill_when("data_restore.preparing")
     new.cluster.lab.power_off("a")
     new.cluster.lab.power_on("a")
     new.cluster.wait_ready()
     kill_when("cli_restore_database.installing")
-    assert (new.list_starts(), len([*new.repository.glob("snapshots/*")])) == (set(), 1)
+    assert (new.list_starts(), {*new.repository.glob("snapshots/*")}) == (set(), snapshots)
     kill_when()
     active = new.cluster.machine(new.cluster.wait_running("shop"))
     active.run("sh", "-c", f"echo refunded >{PATH}/invoice")
@@ -139,4 +182,4 @@ def test_killed_command_is_repeated_and_never_restores_over_new_data(new: NewClu
         new.restore()
 
     assert (new.list_starts(), active.run("cat", f"{PATH}/invoice")) == ({"start paid"}, "refunded\n")
-    until(lambda: len([*new.repository.glob("snapshots/*")]) == 2, 90, "the backups to continue")
+    until(lambda: {*new.repository.glob("snapshots/*")} > snapshots, 90, "the backups to continue")
