@@ -27,6 +27,9 @@ RULES = {
         r"\bNO_TIMEOUT\b|timeout=math\.inf",
         {
             "util/commands.py": "the definition",
+            "backup/repository.py": "the helper process ends restic when it makes no progress",
+            "drill/mariadb/server.py": "the client is idle while the server works, and the caller can cancel both",
+            "reconciler/backups/kit.py": "the caller limits the time of all sources of metadata",
             "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
             "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",
             "node/protection/unit_jobs.py": "the wait ends when the unit makes no progress",

@@ -36,6 +36,7 @@ OWN_RENAMES = {
     "directories/storage/resync_backups.py:clear": "it renames a directory",
     "directories/storage/spool_file.py:_sync": "a journal",
     "directories/storage/write_intent_log.py:_replace_with_compacted": "a journal",
+    "node/kit/contents.py:_keep": "it moves an archive that another program has written",
     "node/new_services/mariadb.py:init_database": "it renames a directory",
     "node/recovery/backup_keys.py:install_missing_directories": "it renames a directory",
     "node/recovery/quarantine_access.py:_write_archive": "a killed export must not leave a large hidden file",

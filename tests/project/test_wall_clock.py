@@ -69,6 +69,7 @@ ALLOWED_READERS = {
     "node/doctor/audit_log.py": "the age of a record, which the audit log stamps with the wall clock",
     "node/doctor/confined_services.py": "the age of a denial, which the audit log stamps with the wall clock",
     "node/doctor/connectivity.py": "an initial sequence number that exceeds those of earlier runs",
+    "node/kit/capture.py": "the time of a recovery kit, which is compared with the timestamps of files",
     "node/join_server.py": "the time that a joining machine compares with its own, and log timestamps",
     "node/membership/join.py": "the clock skew between two machines, which affects certificates",
     "cli/output/printing.py": "whether a displayed time is today",
