@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.node_steps import (
+    backup_setup_steps,
     backup_steps,
     group_change_steps,
     group_steps,
@@ -52,7 +53,7 @@ LATER_STEPS |= {
     getattr(schedule_steps, name)
     for name in ("take", "list_names", "list_running", "release", "offer", "install", "repeat")
 }
-LATER_STEPS |= {step for step in STEPS if step.prefix[2:3] == ("backup-setup",)}
+LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == backup_setup_steps.__name__}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == backup_steps.__name__}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == restore_steps.__name__}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
