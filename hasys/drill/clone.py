@@ -20,8 +20,8 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import DRILL_CLONE, DRILL_WORKSPACE, METADATA_DIR
-from hasys.directories.storage.resync_backups import remove_tree
 from hasys.drill.disk_space import check_space_for_copy
 from hasys.model.value_class import value_class
 

@@ -7,7 +7,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.directories.storage.resync_backups import remove_tree
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.linux.syscalls import call_libc
 from hasys.model.coded_messages import msg

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from hasys.directories.clone.location import remove_backup_clone
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import METADATA_DIR
-from hasys.directories.storage.resync_backups import remove_tree
 from hasys.linux.syscalls import call_libc
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes

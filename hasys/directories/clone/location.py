@@ -14,9 +14,9 @@ from functools import partial
 from typing import TypeVar
 
 from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import BACKUP_WORKSPACE
 from hasys.directories.storage import bind_mounts, standby_read_only_mount
-from hasys.directories.storage.resync_backups import remove_tree
 
 T = TypeVar("T")
 BACKUP_SUBDIR = f"{BACKUP_WORKSPACE}/files"

@@ -10,8 +10,8 @@ from hasys.directories.clone.descriptors import DirectoryCache, OpenDirectory
 from hasys.directories.clone.index import Version
 from hasys.directories.clone.workspace import Workspace
 from hasys.directories.fs.create_remove_rename import create
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.fs.tree import DIRECTORY, SYMLINK
-from hasys.directories.storage.resync_backups import remove_tree
 
 ASIDE: Key = 0
 """The directory for copies that have lost their last name. If the original was only renamed, they return from there."""

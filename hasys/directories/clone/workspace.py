@@ -13,9 +13,9 @@ from hasys.directories.clone.file_copy import supports_reflinks
 from hasys.directories.clone.index import CloneIndex
 from hasys.directories.clone.location import COMPLETE, DIRECTORY_FLAGS, WANTED, run_uncovered
 from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE, DRILL_WORKSPACE
 from hasys.directories.storage.incarnation import birth_time
-from hasys.directories.storage.resync_backups import remove_tree
 
 FORMAT = 1
 """A clone with another format is rebuilt."""

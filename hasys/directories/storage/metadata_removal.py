@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.directories.clone import location as clones
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage.local_replica import marker_file
-from hasys.directories.storage.resync_backups import remove_tree
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused

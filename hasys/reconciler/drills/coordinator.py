@@ -27,10 +27,10 @@ from hasys.api.schema.kinds import kind_name, wrap
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
 from hasys.conversion.records import replica_record_of
+from hasys.directories.paths import DRILL_CLONE
 from hasys.drill import agent_messages
 from hasys.drill.agent_messages import ClonePass
 from hasys.drill.clients import SandboxRecord
-from hasys.drill.clone import CLONE_SUBDIR
 from hasys.linux import procfs
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
@@ -510,7 +510,7 @@ class DrillCoordinator:
         async with self._spawn("clone", paths, "--last", ",".join(database.COPY_LAST)) as process:
             run_pass = _make_clone_pass_runner(process)
             await run_pass(ClonePass.ALL)
-            async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:
+            async with database.backup_mode(f"{paths[0]}/{DRILL_CLONE}") as age:
                 await run_pass(ClonePass.ALL)
             return age
 

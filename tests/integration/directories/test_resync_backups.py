@@ -11,13 +11,13 @@ from stat import S_IFDIR, S_IFREG
 
 import pytest
 
+from hasys.directories.fs.removal import remove_tree
 from hasys.directories.fs.tree import Tree
 from hasys.directories.protocol.changes import ROOT, STAGING, Created, Renamed, Written
 from hasys.directories.protocol.messages import Listing, ListingStep
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import DigestDepth
 from hasys.directories.storage.file_access_by_id import DiskStore
-from hasys.directories.storage.resync_backups import remove_tree
 from tests.support.directories.inline_loop import InlineLoop
 from tests.support.directories.manual_loop import ManualLoop
 
