@@ -14,7 +14,10 @@ from tests import ROOT
 SOURCE = ROOT / "web/src"
 INSTALLERS = ("protect", "module install")
 SHARED_OPTIONS = {
+    "components/KeptSandbox.tsx": ("drill",),
     "form/NameFields.tsx": (*INSTALLERS, "new postgresql"),
+    "pages/backups/RestorePoint.tsx": ("data backups", "data restore", "drill"),
+    "pages/backups/TestDialog.tsx": ("drill",),
     "pages/new/ModuleQuestions.tsx": ("protect", "module upgrade"),
     "pages/new/ModuleUpload.tsx": ("module install", "module upgrade"),
     "pages/new/ProofFields.tsx": ("protect",),
@@ -24,13 +27,14 @@ SHARED_OPTIONS = {
     "state/servers.ts": ("member add",),
 }
 """The files with options for the command lines of other files. Each of these commands must accept all of them."""
-STYLE_FILES = {"Chart.tsx", "AnnotationTrack.tsx", "GroupPicture.tsx", "Wallboard.tsx"}
+STYLE_FILES = {"Chart.tsx", "AnnotationTrack.tsx", "BackupTable.tsx", "GroupPicture.tsx", "Wallboard.tsx"}
 """The files in which two dashes begin a CSS variable."""
 VARIABLE = "${}"
 
 _COMMENT = re.compile(r"^\s*(//|/\*|\*).*", re.MULTILINE)
 _ARRAY = re.compile(
-    r"(?:(?:[aA]rguments|command)(?:: | = |=\{| \?\? )|\[Type\.\w+\]: |runTask\(.*, )(?=\[\s*(?:\.\.\.\[)?'[a-z])"
+    r"(?:(?:[aA]rguments|command)(?:: | = |=\{| \?\? )|\[Type\.\w+\]: |runTask\(.*, |Command = \(.*\) => )"
+    r"(?=\[\s*(?:\.\.\.\[)?'[a-z])"
 )
 _DISPLAYED = re.compile(r"""['"`]hasys ([a-z](?:\$\{.*?\}|[^'"`])*)""")
 _TOKEN = re.compile(r"'[^']*'|`[^`]*`|.", re.DOTALL)

@@ -30,10 +30,11 @@ export function FileChoice({ pointOption, paths, onChange, ...group }: FileChoic
     mutationFn: async (next: string[]) => {
       const path = next.at(-1)
       if (path && !listings.has(path)) {
+        const options = [pointOption, '--output=json']
         const task = await tasks.query({
           node: getTaskTarget(group).node,
           title: t('data.listFiles', { group: view.name }),
-          arguments: ['data', 'backups', view.name, pointOption, '--output=json', '--', path],
+          arguments: ['data', 'backups', view.name, ...options, '--', path],
         })
         if (task.state !== 'Succeeded') return
         listings.set(path, parseFiles(await readTaskOutput(cluster.id, task), path))
