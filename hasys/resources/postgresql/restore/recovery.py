@@ -268,6 +268,8 @@ class Recovery:
         if target.time and not target.timeline and (branches := inventory.branches(newest)):
             time = datetime.fromisoformat(target.time)
             timeline, end = await self._find_timeline_at(time, branches, inventory, candidates[-1]), None
+        if end is not None and target.is_latest and not inventory.reaches(timeline, end):
+            end = None  # The last server was lost right after a failover, before it archived the segment of the fork.
         if end is not None and (target.is_latest or (target.lsn and control_data.parse_lsn(target.lsn) > end)):
             target = RecoveryTarget(lsn=control_data.format_lsn(end))  # The rest of this timeline was abandoned.
         backup = backup_selection.choose_backup(candidates, timeline, inventory.histories[timeline], end)

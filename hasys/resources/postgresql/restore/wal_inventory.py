@@ -80,6 +80,10 @@ class WalInventory:
         span = next((span for span in reversed(spans) if span.timeline in self._ends), spans[-1])
         return span.timeline, span.end
 
+    def reaches(self, timeline: int, position: int) -> bool:
+        """Return whether the segments of a timeline extend to a position."""
+        return self._ends.get(timeline, 0) >= position
+
     def branches(self, newest: int) -> list[tuple[int, int]]:
         """Return the periods in which a recovery must follow different timelines, the most recent first.
 

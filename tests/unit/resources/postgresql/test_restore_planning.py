@@ -12,6 +12,7 @@ from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.resources.postgresql.backup.repository import Archive, Backup
 from hasys.resources.postgresql.restore.backup_selection import choose_backup, find_candidates
+from hasys.resources.postgresql.restore.recovery import Recovery
 from hasys.resources.postgresql.restore.wal_inventory import WalChain, WalInventory, segment_name
 from tests.support.messages import has_message
 
@@ -76,6 +77,14 @@ def test_each_restore_starts_a_branch() -> None:
 def test_timelines_without_wal_and_foreign_ones_are_no_branches() -> None:
     wal = inventory({2: (1, 2.7), 3: (1, 2.5), 4: (3, 2.6)}, {1: (1,), 3: (2, 3), 4: (2,)})
     assert wal.branches(3) == [(1, 3)]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(("segments", "lsn"), [((1,), ""), ((1, 2), "0/2800000")])
+async def test_latest_state_ends_at_a_fork_only_if_the_archive_reaches_it(segments: tuple[int, ...], lsn: str) -> None:
+    wal = inventory({2: (1, 2.5)}, {1: segments})
+    plan = await object.__new__(Recovery)._make_plan(RecoveryTarget(), [backup("a", 1, stop=1.5)], wal, 2)
+    assert (plan.timeline, plan.target) == (1, RecoveryTarget(lsn=lsn))
 
 
 def test_a_timeline_without_wal_ends_at_its_fork() -> None:
