@@ -6,9 +6,8 @@ import time
 
 import pytest
 
-from hasys.lab.shell import LabError, until
+from hasys.lab.shell import until
 from tests.e2e.applications.browser import Browser
-from tests.e2e.applications.catalog.base import JOB_TAG, Application
 from tests.e2e.applications.catalog.cacti import Cacti
 from tests.e2e.applications.catalog.davical import DAViCal
 from tests.e2e.applications.catalog.devpi import Devpi
@@ -24,6 +23,7 @@ from tests.e2e.applications.catalog.tryton import Tryton
 from tests.e2e.applications.catalog.wagtail import Wagtail
 from tests.e2e.applications.catalog.wordpress import WordPress
 from tests.e2e.applications.catalog.zabbix import Zabbix
+from tests.e2e.applications.checks import WAIT_SECONDS, job_times, wait_for, wait_for_data
 from tests.e2e.applications.office import VIP, Office, open_office
 from tests.e2e.manual.servers import ADDRESSES
 
@@ -33,35 +33,6 @@ APPLICATIONS = (
     WordPress, MediaWiki, Redmine, Zabbix, Roundcube, Tomcat, Cacti, RequestTracker, Tryton, Wagtail,
     DokuWiki, DAViCal, Synapse, Devpi, Mailman,
 )  # fmt: skip
-WAIT_SECONDS = 180
-
-
-def wait_for(action, what):
-    """Repeat a client's action while the application starts."""
-    errors = []
-
-    def attempt():
-        try:
-            action()
-        except (LabError, AssertionError, ValueError, KeyError) as error:
-            errors.append(error)
-            return False
-        return True
-
-    try:
-        until(attempt, WAIT_SECONDS, what, every=2)
-    except TimeoutError as timeout:
-        raise timeout from errors[-1]
-
-
-def wait_for_data(application: Application, *keys: str) -> None:
-    wait_for(lambda: [application.verify(key) for key in keys], f"the client to find {keys}")
-
-
-def job_times(office: Office, node: str, event: str, since: float) -> list[float]:
-    lines = office[node].run(f"journalctl -q -t {JOB_TAG} --since @{since:.0f} -o json").output.splitlines()
-    entries = [json.loads(line) for line in lines if line.startswith("{")]
-    return [int(entry["__REALTIME_TIMESTAMP"]) / 1e6 for entry in entries if entry["MESSAGE"] == event]
 
 
 def assert_job_runs_once(office: Office, active: str, other: str, since: float) -> None:

@@ -11,6 +11,7 @@ from hasys.lab.shell import LabError, until
 from tests.e2e.applications.browser import PASSWORD, Browser
 from tests.e2e.applications.catalog.base import postgresql
 from tests.e2e.applications.catalog.wordpress import WordPress
+from tests.e2e.applications.checks import WAIT_SECONDS, job_times, wait_for, wait_for_data
 from tests.e2e.applications.disaster import (
     ACCESS,
     BLOG,
@@ -21,7 +22,6 @@ from tests.e2e.applications.disaster import (
 )
 from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import VIP, Office
-from tests.e2e.applications.test_catalog import WAIT_SECONDS, job_times, wait_for, wait_for_data
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import ADDRESSES
 from tests.support.lab.manager import Receiver
