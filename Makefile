@@ -58,7 +58,7 @@ page: $(STAMP) web $(HELP)  ## run the demo in the web manager, where you inject
 test: export HASYS_STRICT_SKIPS := 1
 
 test: $(STAMP)  ## run everything that CI runs, including a short test of every feature (root)
-	@sh tools/debian.sh $(APT) $(PACEMAKER) $(PATRONI) chromium-headless-shell
+	@sh tools/debian.sh $(APT) $(PACEMAKER) $(PATRONI) chromium-headless-shell mariadb-server
 	@sh tools/postgresql.sh 17
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
