@@ -11,6 +11,7 @@ import stat
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
+from hasys.api.schema.kinds import resource_kind, unwrap_resource
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -56,10 +57,9 @@ def describe_setup(config: NodeConfig, group: str, own: Layout) -> GroupSetup:
 
 
 def _list_named_files(own: Layout) -> Iterator[str]:
-    for obj in own.values():
-        checks, backup = obj.postgresql.spec.patroni_checks, obj.postgresql.spec.backup
-        yield from (obj.dns_name.spec.key_file, obj.ocf_resource.spec.secret_file)
-        yield from (checks.certificate_file, checks.key_file, checks.client_ca_file)
+    for resource in filter(None, map(unwrap_resource, own.values())):
+        yield from resource_kind(resource).credential_files(resource)
+    for backup in (spec.backup for spec in layouts.databases(own).values()):
         defaults = _PGBACKREST_FILES if backup.stanza and not backup.repository else ()
         for path in [backup.config] if backup.config else (path for item in defaults for path in glob.glob(item)):
             yield from (path, *_PGBACKREST_REFERENCE.findall(os.fsdecode(read_or_empty(Path(path)))))

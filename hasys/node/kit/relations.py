@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.kinds import group_of
+from hasys.api.schema.kinds import group_of, resource_kind, unwrap_resource
 from hasys.api.schema.linked_units import get_linked_units
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.group_change import layout as layouts
@@ -19,7 +19,9 @@ def list_needed(layout: Layout, group: str) -> list[str]:
     names = [*own.spec.needs, own.spec.placement.with_group]
     names += (owners[unit].group for unit in get_linked_units(own) if unit in owners)
     for obj in select_group(layout, group).values():
-        names += (obj.pooler.spec.database_group, obj.monitor.spec.copy.group, obj.monitor.spec.group.name)
+        if resource := unwrap_resource(obj):
+            names += resource_kind(resource).used_groups(resource)
+        names += (obj.monitor.spec.copy.group, obj.monitor.spec.group.name)
     return [name for name in dict.fromkeys(names) if name != group and group_ref(name) in layout]
 
 

@@ -130,6 +130,10 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Return the path at which the resource is mounted on one node at a time."""
     is_backed_up: Callable[[ResourceT], bool] = lambda resource: False
     """Return whether the data of a resource with replicas or a mount point is backed up when its group is."""
+    credential_files: Callable[[ResourceT], Iterable[str]] = lambda resource: ()
+    """Return the paths of the keys and certificates that the spec names, with "" for an unset one."""
+    used_groups: Callable[[ResourceT], Iterable[str]] = lambda resource: ()
+    """Return the names of the groups that the resource connects to."""
     awaits_release: bool = True
     """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
     has_replicas: bool = False

@@ -53,6 +53,7 @@ KIND = ResourceKind[pb.DnsName](
     farm_obstacle=msg("validation.farm_dns_name", "its address is the same on every node"),
     claims=_exclusive_claims,
     awaits_release=False,
+    credential_files=lambda dns_name: (dns_name.spec.key_file,),
     editable=("ttl", "addresses"),
     outlives_lease=False,  # An earlier writer never overwrites the name.
     may_publish_node_address=True,

@@ -145,6 +145,7 @@ KIND = ResourceKind[pb.OcfResource](
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     find_notes=_find_notes,
+    credential_files=lambda resource: (resource.spec.secret_file,),
     editable=("timeouts", "checkInterval", "restart"),
     start_duration=lambda resource: duration_field_seconds(resource.spec.timeouts, "start") or DEFAULT_TIMEOUT_SECONDS,
     unmount_timeout=lambda resource: UNMOUNT_TIMEOUT_SECONDS if find_mount(resource.spec) else None,

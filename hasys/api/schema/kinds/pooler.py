@@ -82,6 +82,7 @@ KIND = ResourceKind[pb.Pooler](
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_pooler", "a pooler runs on one node at a time"),
+    used_groups=lambda pooler: (pooler.spec.database_group,),
     editable=("pauseTimeout",),
     can_freeze=lambda resource: True,
     columns=(

@@ -102,6 +102,11 @@ KIND = ResourceKind[pb.PostgreSQL](
     feature_level=_required_cluster_level,
     complete_spec=_complete_spec,
     is_backed_up=lambda database: database.spec.HasField("backup") and not database.spec.backup.read_only,
+    credential_files=lambda database: (
+        database.spec.patroni_checks.certificate_file,
+        database.spec.patroni_checks.key_file,
+        database.spec.patroni_checks.client_ca_file,
+    ),
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
