@@ -51,6 +51,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/postgresql/pooler.py",
         # The nodes of a protected web manager redirect to its address.
         "workflows/protection/manager_protection.py",
+        # A restore adapts the addresses to new servers, and does not delay their start.
+        "node/bare_restore/adaptation.py", "reconciler/restores/gate.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.
@@ -108,6 +110,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "conversion/placement_input.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
+        # A restore returns a database and the directories to the same time.
+        "reconciler/restores/gate.py", "workflows/restores/",
     ),
     "ReplicatedDirectory": (
         "workflows/data/", "cli/commands/protect/backup_offer.py", "reconciler/backups/host.py",
@@ -121,6 +125,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "placement/replicated_data/directories.py", "workflows/replica_rebuild.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "cli/commands/module/plan_summary.py", "workflows/installation/upgrade.py",
+        # A restore replaces the files of directories.
+        "reconciler/restores/", "restore/workspace.py", "workflows/restores/planning.py",
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
@@ -133,6 +139,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "resources/orphan_cleanup.py",
         # The web manager's group is recognized by its unit.
         "workflows/protection/manager_protection.py",
+        # A restore prepares the units on new servers.
+        "node/bare_restore/provisioning.py",
         # Packages stop and start units.
         "reconciler/host/package_upgrades.py", "reconciler/groups/supervision.py",
         "workflows/installation/rollback.py",
@@ -148,6 +156,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/config_file_start_order.py",
         "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
         "cli/commands/protect/proposal.py",
+        # A restore brings back the saved content, and never adapts it to new servers.
+        "node/bare_restore/adaptation.py", "workflows/restores/software.py",
     ),
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
@@ -158,7 +168,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/site_checklist.py", "node/doctor/",
     ),
     "NetbiosName": ("node/doctor/",),
-    "ScheduledJobs": ("workflows/protection/", "cli/commands/protect/"),
+    "ScheduledJobs": (
+        "workflows/protection/", "cli/commands/protect/",
+        # A backup holds the definitions of the jobs.
+        "node/kit/group_setup.py", "node/kit/repair.py",
+    ),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
         "workflows/protection/group_change/checks.py",
