@@ -49,6 +49,7 @@ def sample_status() -> api.StatusResponse:
     balancer = group.resources.add(kind="LoadBalancer", name="shop", node="n1", state="Running")
     balancer.servers.update({"192.0.2.11:80": "", "192.0.2.12:80": "it drains"})
     group.monitors.add(name="load", node="n1", state="Ok", watches="cpu")
+    group.backup.status.backups.add(time=Timestamp(seconds=1_700_000_000), size_bytes=4096, changed_share=0.25)
     group.drill.CopyFrom(
         pb.DrillReport(groups=["web"], node="n2", took=duration(4.3), began=Timestamp(seconds=1_700_000_000))
     )
