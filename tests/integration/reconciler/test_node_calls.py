@@ -26,12 +26,15 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.model.service_protection import Findings, Handback
 from hasys.node import jobs, witness_job_step
+from hasys.node.backup_setup import steps as backup_setup
 from hasys.node.preparation import job as preparation_job
 from hasys.node.protection import step_command as service_command
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.host.delegated_operations import CommandExecutor
+from hasys.reconciler.kinds import backups
 from hasys.reconciler.replicas.postgresql import database_requests
+from hasys.reconciler.restores.service import RestoreService
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -104,12 +107,15 @@ def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
     return node
 
 
-def test_every_step_has_a_handler(node: Any) -> None:
+async def test_every_step_has_a_handler(node: Any) -> None:
     config = MagicMock()
     processes = {*volume_command.get_handlers(), *service_command.get_handlers(config), *jobs.get_handlers(config)}
-    processes.update(preparation_job.get_handlers(config))
+    processes.update(preparation_job.get_handlers(config), backup_setup.get_handlers(config))
     assert {step for step in STEPS if not step.in_agent} == processes | {service_steps.describe_setup}
-    assert {step for step in STEPS if step.in_agent and step.is_internal} == set(node.handlers)
+    agent = MagicMock(step_handlers={})
+    await backups.wire(agent)
+    in_agent = {*node.handlers, *agent.step_handlers, *RestoreService(agent).handlers}
+    assert {step for step in STEPS if step.in_agent and step.is_internal} == in_agent
 
 
 def test_agent_knows_its_steps_before_it_loads_any_kind() -> None:
