@@ -91,6 +91,11 @@ def switch_over(cluster: Cluster, service: Service) -> str:
     return settle(cluster, service)
 
 
+def fill_histories(cluster: Cluster, service: Service, switchovers: int = 0) -> None:
+    command = (sys.executable, "-m", histories.__name__, str(cluster.client_settings), service.group, str(switchovers))
+    cluster.lab.client.run("env", "-C", str(Path(__file__).parents[1]), *command, timeout=FILL_SECONDS)
+
+
 def run_round(cluster: Cluster, service: Service, *, cuts_power: bool) -> None:
     """Make five switchovers. Then cut the power of the Active or isolate it, until the other node serves the client."""
     actives = [switch_over(cluster, service) for _ in range(SWITCHOVERS_PER_ROUND)]
@@ -129,6 +134,7 @@ def main() -> int:
     """Run the benchmark and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=200, help="each has five switchovers and a failover")
+    parser.add_argument("--burst", type=int, default=0, help="further switchovers in each round, without a pause")
     parser.add_argument("--service", choices=SERVICES, default="directory")
     parser.add_argument("--profile", choices=list(PROFILES), default="default")
     parser.add_argument("--json", type=Path, help="a file for all samples")
@@ -145,9 +151,12 @@ def main() -> int:
         cluster.wait_ready(WAIT_SECONDS)
         service = SERVICES[options.service](cluster)
         settle(cluster, service)
-        fill = (sys.executable, "-m", histories.__name__, str(cluster.client_settings), service.group)
-        lab.client.run("env", "-C", str(Path(__file__).parents[1]), *fill, timeout=FILL_SECONDS)
+        if not options.burst:
+            fill_histories(cluster, service)
         for number in range(1, options.rounds + 1):
+            if options.burst:
+                fill_histories(cluster, service, options.burst)
+                settle(cluster, service)
             run_round(cluster, service, cuts_power=number % 2 == 0)
             samples.append(take_sample(cluster))
             print(f"{time.strftime('%T')} round {number}", file=sys.stderr)
