@@ -132,7 +132,6 @@ nav:
           - guides/maintenance.md
           - guides/upgrade.md
           - guides/data-restore.md
-          - guides/mariadb-restore.md
           - guides/data-backup.md
           - guides/backup.md
           - guides/certificates.md
@@ -329,7 +328,6 @@ nav:
       - ko/data-backup.md
       - ko/troubleshooting.md
       - ko/data-restore.md
-      - ko/mariadb-restore.md
       - ko/disaster-recovery.md
       - ko/web-manager.md
       - ko/manager-high-availability.md
