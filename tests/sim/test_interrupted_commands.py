@@ -48,6 +48,9 @@ UPGRADE_DATABASE = "postgresql upgrade db --to 17 --yes"
 RESTORE_DATABASE = "postgresql restore db --name 'before the import' --yes"
 CREATE_VOLUME = "volume create data -g db --size 1G --mount /srv/data"
 SERVICE, DATABASE, TWO_SITES = (f"apply {name}.yaml --wait" for name in ("service", "database", "sites"))
+BACK_UP = "data backup db --repository /backup --yes"
+RESTORE = "data restore db --latest --yes"
+FILES, FILES_AND_DATABASE = ((first, "apply files.yaml --wait") for first in (SERVICE, DATABASE))
 
 
 @dataclass(frozen=True)
@@ -57,6 +60,9 @@ class Scenario:
     command: str
     setup: tuple[str, ...] = ()
     starts_fail: bool = False
+    has_room: bool = True
+    """Whether a restore can keep the present data in the quarantine."""
+    has_changed_programs: bool = False
 
 
 SCENARIOS = {
@@ -78,6 +84,12 @@ SCENARIOS = {
     "manager protect": Scenario(PROTECT_MANAGER),
     "manager unprotect": Scenario("manager unprotect --yes", (PROTECT_MANAGER,)),
     "apply": Scenario("apply --prune moved.yaml", (SERVICE,)),
+    "data backup": Scenario(BACK_UP, ("apply new-database.yaml --wait",)),
+    "data restore": Scenario(RESTORE, FILES, has_changed_programs=True),
+    "data restore: no room": Scenario(RESTORE, FILES, has_room=False),
+    "data restore: undo": Scenario("data restore db --undo --yes", (*FILES, RESTORE)),
+    "data restore: database": Scenario(RESTORE, FILES_AND_DATABASE),
+    "data restore: database and programs": Scenario(RESTORE, FILES_AND_DATABASE, has_changed_programs=True),
     "postgresql restore": Scenario(RESTORE_DATABASE, (DATABASE,)),
     "postgresql restart": Scenario("postgresql restart db --yes", (DATABASE,)),
     "postgresql reload": Scenario("postgresql reload db", (DATABASE,)),
@@ -97,13 +109,13 @@ SCENARIOS = {
 }
 WITHOUT_SCENARIO = {
     "changes nothing in the cluster": """
-        backup, cert show, check, completion, demo, describe, directory status, docs, doctor, events, get, history,
-        import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs, maintenance status,
-        manager list, manager notifier list, manager notifier test, manager snapshot, member here, member list,
-        module check, module list, module new, module pack, module show, networks, new directory, new mariadb,
-        node inventory, ocf agents, ocf describe, policy show, postgresql backup list, postgresql config show,
-        postgresql slots, postgresql status, quarantine export, quarantine inspect, quarantine list, site checklist,
-        status, support, try, version, volume status, what-if, witness list""",
+        backup, cert show, check, completion, data backups, demo, describe, directory status, docs, doctor, events, get,
+        history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
+        maintenance status, manager list, manager notifier list, manager notifier test, manager snapshot, member here,
+        member list, module check, module list, module new, module pack, module show, networks, new directory,
+        new mariadb, node inventory, ocf agents, ocf describe, policy show, postgresql backup list,
+        postgresql config show, postgresql slots, postgresql status, quarantine export, quarantine inspect,
+        quarantine list, site checklist, status, support, try, version, volume status, what-if, witness list""",
     "stores one request, which the cluster carries out without the client": """
         approve, cancel, diff, directory compare, drain, drill, edit, fence-confirm, maintenance off, maintenance on,
         node restart-process, pause, policy set, policy undo, postgresql backup disable, postgresql backup run,
@@ -117,8 +129,8 @@ WITHOUT_SCENARIO = {
         postgresql pooler, quarantine delete, resolve, uninstall, volume connect, volume remove, witness remove""",
     "is a process, a front end of other commands, or one step of another command": """
         agent run, command-files, guard run, guard stand-in, health run, manager notifier run, manager run,
-        manager standby, menu, node hand-over, node job, node run, node service, node volume, store hold, store run,
-        recover, telemetry run, top, witness run, witness serve""",
+        manager standby, menu, node backup-setup, node hand-over, node job, node run, node service, node volume,
+        store hold, store run, recover, telemetry run, top, witness run, witness serve""",
     "leaves each restart to systemd, an agent or the shared witness, which completes it without the client": """
         install, join, manager install, manager notifier install, volume verify, witness add, witness restart""",
     "disconnects only a replica that is unused and already out of sync, and can be repeated": """
@@ -150,8 +162,9 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         metadata = {"name": name, "group": group} if group else {"name": name}
         return json.dumps({"apiVersion": "hasys/v1", "kind": kind, "metadata": metadata, "spec": spec})
 
-    def group(name: str, *nodes: str) -> str:
-        return document("Group", name, "", nodes=[{"name": node, "priority": 9 - i} for i, node in enumerate(nodes)])
+    def group(name: str, *nodes: str, **spec: object) -> str:
+        members = [{"name": node, "priority": 9 - i} for i, node in enumerate(nodes)]
+        return document("Group", name, "", nodes=members, **spec)
 
     def profile(unit: str) -> ServiceProfile:
         return ServiceProfile(unit, Prerequisites("n1", unit), data_directories=("/var/lib/mysql",))
@@ -172,6 +185,11 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     manifests = {
         "service": [pair, address, document("SystemdUnit", "unit", "db", unit="mariadb.service")],
         "database": [pair, address, document("PostgreSQL", "pg", "db", cluster="15/main", backup=backup)],
+        "new-database": [pair, address, document("PostgreSQL", "pg", "db", cluster="15/main")],
+        "files": [
+            group("db", "n1", "n2", backup={"repository": "/backup", "secrets": "set"}),
+            document("ReplicatedDirectory", "files", "db", path="/var/www"),
+        ],
         "sites": [group("db", "n1", "n2", "dr"), address],
         "second": [group("web", "n1", "n2", "dr")],
         "shop": [group("shop", "n1", "n2"), document("ReplicatedDirectory", "files", "shop", path="/var/www")],
@@ -222,6 +240,8 @@ def prepared(scenario: Scenario) -> Iterator[SimulatedCluster]:
         for command in scenario.setup:
             cluster.must_run(*shlex.split(command))
         cluster.nodes.starts_fail = scenario.starts_fail
+        for backups in (server.backups for server in cluster.nodes.servers.values()):
+            backups.has_room, backups.has_changed_programs = scenario.has_room, scenario.has_changed_programs
         cluster.engine.competitor = "dr" if scenario.command.startswith("site yield") else ""
         yield cluster
 
@@ -242,6 +262,17 @@ def is_settled(cluster: SimulatedCluster) -> bool:
     workers = [unit.status.state == "Running" for unit in units if unit.spec.unit == "worker.service"]
     workers += (server.runs_worker for server in cluster.nodes.servers.values())
     return sum(workers) == 1 and not any(obj.group.spec.failover.mode for obj in cluster.machine.list("Group"))
+
+
+def check_restores(cluster: SimulatedCluster, scenario: Scenario, *, is_complete: bool) -> None:
+    """Fail if data was restored twice, if only the files or only the database were, or if a restore is missing."""
+    assert cluster.nodes.restores <= 1
+    if scenario.command.startswith("data restore"):
+        nodes = [cluster.nodes.servers[name].backups for name in ("n1", "n2")]
+        count = sum(len(node.installed) for node in nodes) - scenario.setup.count(RESTORE)
+        assert is_complete <= count <= 1
+        assert cluster.nodes.restores == (count if DATABASE in scenario.setup else 0)
+        assert not (count and any(node.has_changed_programs for node in nodes))
 
 
 def unfinished_commands(cluster: SimulatedCluster) -> list[dict[str, Any]]:
@@ -278,11 +309,11 @@ def list_cases() -> Iterator[Any]:
     """Yield each scenario with each fault. Those that mostly repeat the steps of another case are deep."""
     for name in SCENARIOS:
         for fault in ("hangup", "SIGKILL", "power loss"):
-            is_repetition = name.startswith(("protect:", "unprotect:")) or (name, fault) == (
+            is_repetition = name.startswith(("protect:", "unprotect:", "data restore:")) or (name, fault) == (
                 "manager protect",
                 "hangup",
             )
-            is_repetition &= (name, fault) != ("protect: merge", "SIGKILL")
+            is_repetition &= fault != "SIGKILL" or name not in ("protect: merge", "data restore: database and programs")
             is_deep = is_repetition or (fault == "power loss" and name not in ("module install", "postgresql restore"))
             yield pytest.param(name, fault, marks=[pytest.mark.deep] if is_deep else [])
 
@@ -295,6 +326,7 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
         cluster.sleep(3)
         assert control.exit_status == int(scenario.starts_fail), control.terminal.getvalue()
         assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
+        check_restores(cluster, scenario, is_complete=True)
     assert len(control.steps) > 1
     for step, request in enumerate(control.steps, 1):
         with prepared(scenario) as cluster:
@@ -302,12 +334,12 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
             cluster.sleep(SILENCE_SECONDS + 3)
             try:
                 assert fault != "hangup" or is_served(cluster) or cluster.nodes.is_on_volume
-                for record in unfinished_commands(cluster):
+                for record in (records := unfinished_commands(cluster)):
                     run_remedy(cluster, record)
                     assert unfinished_commands(cluster) == []
                 assert is_served(cluster), cluster.must_run("status")
                 assert is_settled(cluster)
-                assert cluster.nodes.restores <= 1
+                check_restores(cluster, scenario, is_complete=bool(records) or process.exit_status == 0)
             except AssertionError as error:
                 error.add_note(f"{fault} after step {step}:\n{request}\n{process.terminal.getvalue()}")
                 raise
@@ -414,7 +446,9 @@ def test_suspended_command_ends_if_another_has_taken_over(monkeypatch: pytest.Mo
         assert unfinished_commands(cluster) == []
 
 
-@pytest.mark.parametrize("name", ["protect", "unprotect", "module upgrade", "postgresql restore", "apply", "site move"])
+@pytest.mark.parametrize(
+    "name", ["protect", "unprotect", "module upgrade", "postgresql restore", "data restore", "apply", "site move"]
+)
 def test_recover_runs_the_remedy(name: str) -> None:
     scenario = SCENARIOS[name]
     for step in range(2, 12):

@@ -11,9 +11,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hasys.api.schema.kinds import Ref, copy_object, ref_of, unwrap_resource
+from hasys.api.schema.node_steps.base import parse_command
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests.support.cli.simulated_backups import SimulatedBackups
 from tests.support.memory_engine import MemoryEngine
 from tests.support.store.controller_harness import FakeLeases
 
@@ -24,6 +26,8 @@ _QUERY = re.compile(
     r"^(test|stat) |command -v|is-active|is-enabled|ip neigh|grep -rn|\.service (bind|networking)$"
     r"|^hasys node \w+ (check|sample-files|load|used|state|sockets|manager-check)\b| upgrade check"
     r"|^hasys node service (offer|withdraw-offer|plan-preparation) "
+    r"|^hasys node (backups (list|open)|backup-setup (inspect|has-mark|create-key|export-secrets)) "
+    r'|^hasys data restore-step \w+ outcome |^hasys node service repair-software .*"dry_run": ?true'
 )
 
 
@@ -42,6 +46,7 @@ class Server:
     handback: Any = None
     restore: str = ""
     """The last step of a restore that was carried out."""
+    backups: SimulatedBackups = field(default_factory=SimulatedBackups)
     steps: dict[str, asyncio.Task[None]] = field(default_factory=dict)
 
 
@@ -75,6 +80,7 @@ class SimulatedNodes:
             self.on_lease_change()
 
         server.is_active, server.restore = False, server.restore.replace("restore-prepare", "")
+        server.backups.lose_memory()
         for task in server.steps.values():
             task.cancel()
         self.leases.alive.remove(name)
@@ -117,6 +123,8 @@ class SimulatedNodes:
             wanted = None
         elif wanted is not None:
             self.holders[name] = wanted
+            for server in () if held else self.servers.values():
+                server.backups.on_start(wanted[0], is_database_committed=server.restore == "restore-commit")
         if held != wanted:
             self.leases.holding[name] = frozenset(wanted[:1] if wanted else ())
             self.on_lease_change()
@@ -177,7 +185,9 @@ class SimulatedNodes:
             server.is_enabled = False
             await asyncio.sleep(STOP_SECONDS)
             server.is_active = False
-        if spec.command[0] == "hasys":
+        if (call := parse_command(spec.command)) and (handler := server.backups.handlers.get(call.step)):
+            result.output = call.step.reply.write(handler(*call.arguments.values()))
+        elif spec.command[0] == "hasys":
             result.output = json.dumps(self._run_step(spec.node, list(spec.command[1:])))
         else:
             server.is_enabled |= "systemctl enable" in line
