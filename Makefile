@@ -241,6 +241,7 @@ deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, 
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI) \
 		redis-server tgt qemu-utils qemu-block-extra chromium-headless-shell
 	@sh tools/postgresql.sh 17
+	@sh tools/minio.sh
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node \
 		tests/integration/postgresql $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep

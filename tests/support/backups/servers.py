@@ -17,6 +17,8 @@ from tests.support.backups.repositories import create_repository
 from tests.support.ports import free_port
 
 PASSWORD = "p@ss/w:rd-of-the-server"
+MINIO = shutil.which("minio") or "/opt/hasys-tests/minio/bin/minio"
+"""tools/minio.sh installs it."""
 Access = tuple[str, dict[str, str]]
 
 
@@ -59,7 +61,7 @@ def s3_server(root: Path) -> Iterator[Access]:
         "MINIO_UPDATE": "off",
         "MINIO_BROWSER": "off",
     }
-    with _serve(root, port, "minio", "server", "--quiet", f"--address=127.0.0.1:{port}", f"{root}/served", **settings):
+    with _serve(root, port, MINIO, "server", "--quiet", f"--address=127.0.0.1:{port}", f"{root}/served", **settings):
         yield (
             f"s3:http://127.0.0.1:{port}/backups",
             {"environment": f"AWS_ACCESS_KEY_ID=hasys\nAWS_SECRET_ACCESS_KEY={PASSWORD}"},
