@@ -28,7 +28,7 @@ RULES = {
         {
             "util/commands.py": "the definition",
             "backup/repository.py": "the helper process ends restic when it makes no progress",
-            "drill/mariadb/server.py": "the client is idle while the server works, and the caller can cancel both",
+            "drill/mariadb/server.py": "each wait ends when the replay makes no progress",
             "reconciler/backups/kit.py": "the caller limits the time of all sources of metadata",
             "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
             "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",

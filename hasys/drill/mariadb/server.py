@@ -11,12 +11,12 @@ from pathlib import Path
 from hasys.drill.mariadb.instances import ENVIRONMENT, QUERY_TIMEOUT_SECONDS, Instance, defaults_argument
 from hasys.drill.mariadb.log_chain import LogDirectory, unsuitable_backup
 from hasys.drill.mariadb.log_file import EventType, LogName
+from hasys.drill.mariadb.progress import wait_while_working
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.util import commands
 from hasys.util.files import read_or_empty
-from hasys.util.waiting import Attempts
 
 POSITION_DIFFERS = msg(
     "mariadb_replay.position_differs",
@@ -72,12 +72,10 @@ def replay(instance: Instance, name: LogName, start: int, transactions: Path, wo
     )
     client = ["mariadb", "--no-defaults", f"--socket={work}/socket", f"--user={_USER}"]
     environment = {**ENVIRONMENT, "MYSQL_PWD": password}
-    with commands.Process(argv, timeout=commands.UNTIL_STALLED, environment=ENVIRONMENT, merge_stderr=True) as server:
-        for _ in Attempts(commands.NO_TIMEOUT):
-            if result := server.poll():
-                raise _failed(_read_server_log(work) + result.stdout)
-            if "ready for connections" in _read_server_log(work):
-                break
+    with commands.Process(argv, timeout=commands.NO_TIMEOUT, environment=ENVIRONMENT, merge_stderr=True) as server:
+        wait_while_working(lambda: server.poll() or "ready for connections" in _read_server_log(work), logs)
+        if ended := server.poll():
+            raise _failed(_read_server_log(work) + ended.stdout)
         check_position(logs, name, start, _read_server_log(work), syncs_commits=instance.syncs_commits)
         decode = ["mariadb-binlog", "--no-defaults", "--loose-skip-gtid-strict-mode", f"--local-load={work}"]
         apply = [
@@ -90,16 +88,16 @@ def replay(instance: Instance, name: LogName, start: int, transactions: Path, wo
         ]
         # One session does everything, because the transactions may use temporary tables or replace all accounts.
         script = f"{{ {shlex.join([*decode, str(transactions)])} && cat; }} | {shlex.join(apply)} >/dev/null"
-        result = commands.run(
+        with commands.Process(
             ["bash", "-o", "pipefail", "-c", script],
             timeout=commands.NO_TIMEOUT,
-            check=False,
             stdin=_FINISH.format(user=_USER).encode(),
             environment=environment,
-        )
+        ) as session:
+            result = wait_while_working(session.poll, logs)
         if result.status:
             raise _failed(result.stderr)
-        if server.wait().status:
+        if wait_while_working(server.poll, logs).status:
             raise _failed(_read_server_log(work))
 
 

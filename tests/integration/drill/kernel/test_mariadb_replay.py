@@ -20,9 +20,11 @@ from hasys.backup.jobs import View
 from hasys.backup.mariadb_replay import roll_forward
 from hasys.backup.repository import Repository
 from hasys.drill.mariadb.advice import advise_binary_logs
+from hasys.drill.mariadb.instances import ENVIRONMENT, read_instance
 from hasys.drill.mariadb.log_chain import HISTORY_MARK, LogChain, LogDirectory
 from hasys.drill.mariadb.log_file import LogName
-from hasys.drill.mariadb.server import check_position
+from hasys.drill.mariadb.server import check_position, replay
+from hasys.linux.procfs import process_tree
 from hasys.model.errors import Refused
 from hasys.model.snapshots import Snapshot
 from tests.support.backups.repositories import connect, create_repository
@@ -242,6 +244,21 @@ def test_database_with_filtered_logs_returns_to_the_backup_and_says_so(history: 
     configure(tree := history.copy("base"), *DURABLE_LOGS, "binlog_ignore_db=x", mounted_at=history.root / "live")
     assert has_message(history.restore(tree, history.before_drop), "mariadb_replay.unsupported_option")
     assert not (tree / f"data/{SECOND}").exists()
+
+
+@pytest.mark.deep
+def test_hung_statement_ends_the_replay(history: History, logs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    configure(tree := history.copy("base"), *DURABLE_LOGS)
+    (work := tree / "work").mkdir()
+    (work / "mariadb-binlog").write_text("#!/bin/sh\necho 'create database reached; do sleep(1000);'")
+    (work / "mariadb-binlog").chmod(0o755)
+    shutil.chown(work, "mysql")
+    monkeypatch.setitem(ENVIRONMENT, "PATH", f"{work}:{ENVIRONMENT['PATH']}")
+    monkeypatch.setattr("hasys.drill.mariadb.progress.STALL_SECONDS", 25.0)
+    processes, instance, start = process_tree(os.getpid()), read_instance(tree / "data"), history.collect(logs).start
+    assert has_message(refusal(lambda: replay(instance, FIRST, start, work / "unused", work)), "program.stalled")
+    assert (tree / "data/reached").exists()
+    assert process_tree(os.getpid()) == processes
 
 
 @pytest.mark.deep
