@@ -206,6 +206,7 @@ class Agent(Components):
             self.config.path,
             get_level=lambda: self.cache.level,
             get_fencings=self.cache.fencings.values,
+            get_drill_progress=lambda: self._drills.progress,
         )
         socket = self.config.run_dir / group_state_files.AGENT_SOCKET
         local = LocalOperations(socket, self.context, self.groups, self._local_stops, executor.execute_without_store)

@@ -86,6 +86,18 @@ class Deadline:
                     log.exception("cannot check the progress of a start or stop")
 
 
+def probe_counter(read: Callable[[], int]) -> ProgressProbe:
+    """Return a probe that takes each change of a counter for progress."""
+    count = read()
+
+    async def probe() -> str:
+        nonlocal count
+        previous, count = count, read()
+        return str(count) if count != previous else ""
+
+    return probe
+
+
 class DiskProbe:
     """A :data:`ProgressProbe` for processes whose work is to read and write data, such as a database that recovers.
 

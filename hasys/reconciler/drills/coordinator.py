@@ -43,6 +43,7 @@ from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.drills.backups import STEP_KIND, FindSnapshot, restore_backup
 from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.deadline import Deadline, DiskProbe, ProgressProbe
 from hasys.resources.drill_behavior import drill_obstacle
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
@@ -61,6 +62,8 @@ FROZEN_PASSES = (ClonePass.BUSY, ClonePass.ALL) * 4
 """The final pass of each attempt to clone directories. One kind suits many files, and the other scattered changes."""
 CLEANUP_RETRY_SECONDS = 0.5, 5.0
 """The delays between attempts to remove clones. Clones that remain use disk space until the next drill."""
+MIN_EXTENDED_SECONDS = 1800.0
+"""The default timeout. Progress does not extend a shorter one, with which a user may test the time of a recovery."""
 _LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
 """A command prefix that gives other processes priority on the disk."""
 
@@ -128,6 +131,8 @@ class DrillCoordinator:
         self._lock = anyio.Lock()
         self._running: Drill | None = None
         self._ready = anyio.Event()
+        self.progress = 0
+        """Rises whenever the restore of a backup makes progress, which begins the drill's timeout again."""
 
     # ------------------------------------------------------------ public interface
     def abort_for_group_start(self, group: str) -> None:
@@ -339,7 +344,7 @@ class DrillCoordinator:
         drill.limit.deadline = anyio.current_time() + timeout
         with drill.limit:
             async with AsyncExitStack() as stack:
-                if (restored := await self._restore_backups(drill, stack)) is not None:
+                if (restored := await self._restore_backups(drill, timeout, stack)) is not None:
                     await self._execute(drill, restored)
         timed_out = drill.limit.cancelled_caught
         if timed_out and not drill.report.HasField("began"):
@@ -354,26 +359,37 @@ class DrillCoordinator:
         set_reported_prose(drill.report, trouble=trouble)
         return drill.report
 
-    async def _restore_backups(self, drill: Drill, stack: AsyncExitStack) -> dict[str, str] | None:
+    async def _restore_backups(self, drill: Drill, timeout: float, stack: AsyncExitStack) -> dict[str, str] | None:
         """Return the restored directory that replaces each directory of a replica, or None if a restore has failed."""
         await self._ready.wait()
         restored: dict[str, str] = {}
-        if drill.restored or drill.restored_groups:  # A restore that is too slow fails the drill.
+        if drill.restored or drill.restored_groups:  # A restore that stalls fails the drill.
             drill.report.began.CopyFrom(event_time())
-        if drill.restored_groups and not await self._restore_snapshots(drill):
-            return None
+        if drill.restored_groups:
+            async with self._extending(drill, timeout, DiskProbe(self._cgroup)):
+                if not await self._restore_snapshots(drill):
+                    return None
         time = "" if drill.options.time is None else datetime.fromtimestamp(drill.options.time, UTC).isoformat()
         target = RecoveryTarget(time, backup=drill.options.backup)
         for database in drill.restored:
             records = self._cache.groups[database.metadata.group].status.copies
             record = replica_record_of(records.get(database.metadata.name, pb.Copies()))
-            directories = await restore_backup(
-                database, await self._open_replica(database), record, target, drill.report, stack
-            )
+            replica = await self._open_replica(database)
+            async with self._extending(drill, timeout, replica.drill_restorer.create_probe()):
+                directories = await restore_backup(database, replica, record, target, drill.report, stack)
             if directories is None:
                 return None
             restored |= {str(path): str(source) for path, source in directories.items()}
         return restored
+
+    def _extending(self, drill: Drill, timeout: float, probe: ProgressProbe) -> Deadline:
+        """Return a context in which the drill's timeout begins again at each progress that ``probe`` finds."""
+
+        def extend(_: str) -> None:
+            drill.limit.deadline = anyio.current_time() + timeout
+            self.progress += 1
+
+        return Deadline(timeout, probe if timeout >= MIN_EXTENDED_SECONDS else None, extend)
 
     async def _restore_snapshots(self, drill: Drill) -> bool:
         """Restore directories into the places of their clones, and return whether that succeeded.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from types import NoneType
@@ -54,7 +54,7 @@ from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
-from hasys.resources.deadline import Deadline, DiskProbe
+from hasys.resources.deadline import Deadline, DiskProbe, probe_counter
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -91,6 +91,7 @@ class CommandExecutor:
         *,
         get_fencings: Callable[[], Iterable[pb.Fencing]],
         get_level: Callable[[], int],
+        get_drill_progress: Callable[[], int] = lambda: 0,
     ) -> None:
         """Create the executor.
 
@@ -105,6 +106,7 @@ class CommandExecutor:
         self._restarter = restarter
         self._get_handler = get_handler
         self._drill = drill
+        self._get_drill_progress = get_drill_progress
         self._get_level = get_level
         self._get_fencings = get_fencings
         self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
@@ -186,13 +188,21 @@ class CommandExecutor:
             timeout = spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
             as_answer = spec.wants_reply and self._get_level() >= NODE_REPLIES
             if not spec.user and (call := parse_command(spec.command)) and call.step.in_agent:
-                return await self._run_step(call, call.step.in_agent, timeout, as_answer)
+                async with self._relaying_progress(name, call, timeout):
+                    return await self._run_step(call, call.step.in_agent, timeout, as_answer)
             return await self._run_command(name, spec, timeout, as_answer)
         log.warning("%s is restarting the %s", spec.actor, spec.role)
         try:
             return _build_result(await self._restarter.restart(spec.role), exited=True)
         except HasysError as e:
             return _build_result(str(e))
+
+    def _relaying_progress(self, name: str, call: StepCall[Any], timeout: float) -> StepDeadline | nullcontext[None]:
+        """Keep the leader and the command waiting for a drill that extends its own timeout."""
+        if call.step not in (group_steps.drill, group_steps.inspect_in_drill) or self._get_level() < LARGE_DATA:
+            return nullcontext()
+        probe = probe_counter(self._get_drill_progress)
+        return StepDeadline(timeout, probe, None, partial(self._report_progress, name))
 
     async def _run_step(self, call: StepCall[Any], how: InAgent, timeout: float, as_answer: bool) -> pb.RunResult:
         step, output = call.step, ""

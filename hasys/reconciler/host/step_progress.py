@@ -26,7 +26,7 @@ class StepDeadline(Deadline):
     """Progress is work that ``disk`` finds, or a change of the file ``notes``. ``report`` receives the step's age."""
 
     def __init__(
-        self, timeout: float, disk: ProgressProbe, notes: Path, report: Callable[[int], Awaitable[None]]
+        self, timeout: float, disk: ProgressProbe, notes: Path | None, report: Callable[[int], Awaitable[None]]
     ) -> None:
         super().__init__(timeout, self._check)
         self._disk, self._notes, self._report = disk, notes, report
@@ -35,7 +35,7 @@ class StepDeadline(Deadline):
 
     async def _check(self) -> str:
         """Move the deadline only together with a report, so that the leader does not give up first."""
-        previous, self._note = self._note, read_or_empty(self._notes)
+        previous, self._note = self._note, read_or_empty(self._notes) if self._notes else b""
         self._has_progressed |= bool(await self._disk()) or self._note != previous
         now = anyio.current_time()
         if self._has_progressed and now >= self._reported_at + self.timeout / REPORTS_PER_TIMEOUT:

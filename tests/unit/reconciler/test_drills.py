@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.drills.coordinator import Drill, DrillCoordinator, DrillInconclusive
 from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.deadline import DiskProbe
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import english
 
@@ -88,6 +90,25 @@ async def test_timeout_is_inconclusive_during_clone_but_failure_during_steps(coo
     await expect_inconclusive(coordinator, english("agent.drill_clone_timeout", seconds="0.01"), 0.01)
     begins = True
     assert (await coordinator.run(["shop"], 0.01)).trouble == english("agent.drill_timeout", seconds="0.01")
+
+
+@pytest.mark.parametrize("data", [{"restored_groups": [pb.Group()]}, {"restored": [pb.PostgreSQL()]}])
+@pytest.mark.parametrize(("limit", "works", "ends_at"), [(1800, 2000, 3800), (1800, 0, 1800), (600, 2000, 600)])
+async def test_timeout_counts_from_the_last_progress_of_a_restore(
+    coordinator, monkeypatch, data, limit, works, ends_at
+):
+    async def probe(*_):
+        return "working" * (anyio.current_time() - began < works + 1)
+
+    began = anyio.current_time()
+    coordinator._cache.groups[""] = pb.Group()
+    coordinator._open_replica = AsyncMock(return_value=Mock(drill_restorer=Mock(create_probe=lambda: probe)))
+    monkeypatch.setattr(DiskProbe, "__call__", probe)
+    monkeypatch.setattr(coordinator, "_restore_snapshots", lambda _: anyio.sleep_forever())
+    monkeypatch.setattr("hasys.reconciler.drills.coordinator.restore_backup", lambda *_: anyio.sleep_forever())
+    report = await coordinator._run_with_timeout(Drill(["shop"], (), {}, pb.DrillReport(), **data), limit)
+    assert report.trouble == english("agent.drill_timeout", seconds=str(limit))
+    assert (round(anyio.current_time() - began), coordinator.progress > 0) == (ends_at, ends_at > limit)
 
 
 async def test_clone_cleanup_is_retried_after_it_is_killed(coordinator, monkeypatch):

@@ -10,9 +10,11 @@ from unittest.mock import AsyncMock, Mock
 import anyio
 import pytest
 
-from hasys.api.schema.node_steps import volume_steps
-from hasys.api.schema.node_steps.base import PROGRESS_FILE_VARIABLE
+from hasys.api.schema.node_steps import group_steps, volume_steps
+from hasys.api.schema.node_steps.base import PROGRESS_FILE_VARIABLE, StepCall
 from hasys.model.cluster_level import LARGE_DATA
+from hasys.model.drill_options import DrillOptions
+from hasys.model.errors import Refused
 from hasys.node.step_runner import note_progress
 from hasys.reconciler.cluster.store_client import AgentReport
 from hasys.reconciler.host.delegated_operations import CommandExecutor
@@ -30,6 +32,11 @@ from tests.support.messages import pattern
 HANGS_AT = 5000
 
 
+async def stall(*_: object) -> pb.DrillReport:
+    await anyio.sleep(HANGS_AT + 600)
+    raise Refused("stalled")
+
+
 class RelayingCluster:
     """A client whose operation runs in an agent's executor, and changes with each report."""
 
@@ -37,8 +44,8 @@ class RelayingCluster:
         self._reports, self._is_internal = asyncio.Queue[AgentReport](), is_internal
         self._executor = CommandExecutor(
             "n1", Cgroup(directory), RuntimeRecords(directory), Mock(ensure_file=lambda *_: directory / "output"),
-            self._report, Mock(pid_of=lambda _: 0), AsyncMock(), AsyncMock(), get_fencings=tuple,
-            get_level=lambda: level,
+            self._report, Mock(pid_of=lambda _: 0), AsyncMock(return_value=stall), stall, get_fencings=tuple,
+            get_level=lambda: level, get_drill_progress=lambda: min(int(virtual_time.now()), HANGS_AT),
         )  # fmt: skip
 
     async def _report(self, report: AgentReport) -> list[str]:
@@ -97,3 +104,12 @@ def test_step_is_killed_an_hour_after_its_last_report_of_progress(
     monkeypatch.setattr(script_runner, "run", run_program)
     assert virtual_time.run(call()) == ends_at
     assert not list(tmp_path.glob("*.progress"))
+
+
+@pytest.mark.parametrize(
+    "drill", [group_steps.drill(["db"], True), group_steps.inspect_in_drill(["db"], DrillOptions(600, True))]
+)
+def test_command_waits_for_a_drill_whose_restore_makes_progress(tmp_path: Path, drill: StepCall[None]) -> None:
+    cluster = RelayingCluster(tmp_path, LARGE_DATA, is_internal=False)
+    with pytest.raises(CallFailed, match="stalled"):
+        virtual_time.run(call_step(cluster, "n1", drill, timeout=600))  # type: ignore[arg-type]

@@ -11,6 +11,7 @@ import anyio
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.resources.deadline import DiskProbe, ProgressProbe, probe_counter
 from hasys.resources.postgresql import config_preservation
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
@@ -37,6 +38,7 @@ class DrillRestorer:
         self._area = StagingArea(context.cluster, "drill")
         self._threads = DiskThreadPool()
         self._lock = anyio.Lock()
+        self._recovery: Recovery | None = None
 
     @asynccontextmanager
     async def restore(self, record: ReplicaRecord, target: RecoveryTarget) -> AsyncIterator[RestoredBackup]:
@@ -44,15 +46,26 @@ class DrillRestorer:
         async with self._lock:
             try:
                 await self._remove()
-                recovery = Recovery(self._context, self._area, self._threads)
+                recovery = self._recovery = Recovery(self._context, self._area, self._threads)
                 history = CurrentHistory(record.known_system, record.line, accepts_early_end=True)
                 result = await recovery.run(target, history)
                 await self._threads.run(self._copy_node_settings)
                 tablespaces = await self._threads.run(self._area.tablespaces)
                 yield RestoredBackup(result, {self._context.cluster.data: self._area.data, **tablespaces})
             finally:
+                self._recovery = None
                 with anyio.CancelScope(shield=True):
                     await self._remove()
+
+    def create_probe(self) -> ProgressProbe:
+        """Return a probe for the progress of the next restore."""
+        disk = DiskProbe(recovery_paths(self._context, self._area).cgroup)
+        search = probe_counter(lambda: self._recovery.fetched_segments if self._recovery else 0)
+
+        async def probe() -> str:
+            return await disk() or await search()
+
+        return probe
 
     async def remove_leftovers(self) -> None:
         """Delete what a drill of an earlier agent has left."""

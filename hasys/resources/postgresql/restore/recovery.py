@@ -127,6 +127,8 @@ class Recovery:
         self._local_files: set[str] = set()
         """The names of the files that come from this node's replica instead of the archive."""
         self._last_local_segment = ""
+        self.fetched_segments = 0
+        """Counts the work of the searches in the WAL, which run outside the recovery's cgroup."""
 
     async def run(self, target: RecoveryTarget, current: CurrentHistory) -> RecoveryResult:
         """Recover to ``target``, and leave a stopped standby whose WAL ends there and whose files are on disk."""
@@ -350,6 +352,7 @@ class Recovery:
             await self._threads.run(shutil.chown, file, self._live.user)
         else:
             await self._tool.run("archive-get", f"--pg1-path={data}", "--no-archive-async", name, str(file))
+        self.fetched_segments += 1
 
     async def _resolve_time(self, plan: _Plan, segment_size: int) -> RecoveryTarget:
         """Return the plan's target, with a WAL position in place of a time if that position can be found."""
