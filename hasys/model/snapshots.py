@@ -15,6 +15,8 @@ METADATA_PATH = "/run/hasys-backup"
 SCHEDULED, REQUESTED, UNDO = "scheduled", "requested", "undo"
 """The reasons for a snapshot. The last one preserves the state before a restore."""
 INTACT_LABEL, EXCLUDE_LABEL = "intact", "exclude:"
+MASS_CHANGE_SECONDS = 7 * 24 * 3600
+"""A mass change with which the service has run for this long counts as intended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +73,35 @@ class Entry:
     """The nine permission bits."""
     uid: int = 0
     gid: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class MassChange:
+    """A mass change that may be damage. Ransomware can work for hours, so several snapshots may have found it."""
+
+    found_in: tuple[Snapshot, ...] = ()
+    """Oldest first. Empty if there is no such change."""
+    intact: Snapshot | None = None
+    """The last snapshot before the change, if one is left."""
+
+
+def find_mass_change(history: Sequence[Snapshot], restored_at: float = 0.0) -> MassChange:
+    """Return the last mass change if it is recent, and its effect is still in the newest snapshot.
+
+    ``history`` has the snapshots of one owner. ``restored_at`` is the time of a restore that may have left none.
+    """
+    regular = sorted((item for item in history if item.reason != UNDO), key=lambda item: item.time)
+    newest = regular[-1].time if regular else 0.0
+    restores = [restored_at, *(item.time for item in history if item.reason == UNDO)]
+    last = next((item for item in reversed(regular) if item.mass_changes), None)
+    if last is None or newest - last.time > MASS_CHANGE_SECONDS or any(last.time < at < newest for at in restores):
+        return MassChange()
+    found_in: list[Snapshot] = []
+    while last is not None and last.mass_changes:
+        found_in.insert(0, last)
+        earlier = regular[: regular.index(last)]
+        last = {item.id: item for item in earlier}.get(last.last_intact, earlier[-1]) if earlier else None
+    return MassChange(tuple(found_in), last)
 
 
 def format_time(time: float) -> str:

@@ -3086,6 +3086,7 @@ class GroupBackupView(_message.Message):
     OVERDUE_FIELD_NUMBER: _builtins.int
     NOT_COVERED_FIELD_NUMBER: _builtins.int
     DIRECTORIES_FIELD_NUMBER: _builtins.int
+    RECENT_CHANGES_FIELD_NUMBER: _builtins.int
     overdue: _builtins.bool
     """A scheduled backup is late. Unlike status.overdue, this needs no report of a node."""
     @_builtins.property
@@ -3100,6 +3101,10 @@ class GroupBackupView(_message.Message):
     def directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The paths of the replicated directories."""
 
+    @_builtins.property
+    def recent_changes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The IDs of the backups that found a recent mass change that no restore has undone, oldest first."""
+
     def __init__(
         self,
         *,
@@ -3108,10 +3113,11 @@ class GroupBackupView(_message.Message):
         overdue: _builtins.bool = ...,
         not_covered: _abc.Iterable[_builtins.str] | None = ...,
         directories: _abc.Iterable[_builtins.str] | None = ...,
+        recent_changes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "not_covered", b"not_covered", "overdue", b"overdue", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "not_covered", b"not_covered", "overdue", b"overdue", "recent_changes", b"recent_changes", "spec", b"spec", "status", b"status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -22,7 +22,7 @@ function history(marks: string, status = {}) {
     massChange: id === '!',
     lastIntact: marks[index - 1],
   }))
-  return { status: { backups, ...status } }
+  return { status: { backups, ...status }, recentChanges: ['!'] }
 }
 
 function database(backup?: object) {
@@ -54,37 +54,12 @@ test('the proposed backup precedes the first mass change that was not dismissed'
   ])
 })
 
-test('a gradual change began before the previous backup, and that of a lost cluster is history', () => {
-  const find = (inherited: boolean) => {
-    const backups = [
-      ...history('ab').status.backups,
-      { time: at(30), massChange: true, lastIntact: 'a', inherited },
-    ]
-    return findMassChange(viewOf({ backup: { status: { backups } } }))
-  }
-  expect(find(false)?.before?.id).toBe('a')
-  expect(find(true)).toBeUndefined()
-})
-
-test('only a restore to an earlier time ends a mass change', () => {
-  const findAfter = (phase: string, time: number, updated: number) =>
-    findMassChange(
-      viewOf({ backup: history('a!'), restore: { phase, time: at(time), updated: at(updated) } }),
-    )
-  expect(findAfter('Restored', 10, 30)).toBeUndefined()
-  expect(findAfter('Failed', 10, 30)).toBeDefined()
-  expect(findAfter('Restored', 20, 30)).toBeDefined()
-  expect(findAfter('Restored', 10, 15)).toBeDefined()
-})
-
-test('an old change, or one that an earlier restore has repaired, is no longer reported', () => {
-  const findWith = (...later: object[]) =>
-    findMassChange(viewOf({ backup: { status: { backups: [...history('a!').status.backups, ...later] } } }))
-  const undo = { time: at(30), reason: 'undo' }
-  expect(findWith({ time: at(2 * 86_400_000) })).toBeDefined()
-  expect(findWith({ time: at(4 * 86_400_000) })).toBeUndefined()
-  expect(findWith(undo)).toBeDefined()
-  expect(findWith(undo, { time: at(40) })).toBeUndefined()
+test('a gradual change began before the previous backup, and the cluster decides whether it is recent', () => {
+  const change = { id: 'c', time: at(30), massChange: true, lastIntact: 'a' }
+  const status = { backups: [...history('ab').status.backups, change] }
+  const find = (...recentChanges: string[]) => findMassChange(viewOf({ backup: { status, recentChanges } }))
+  expect(find('c')?.before?.id).toBe('a')
+  expect(find()).toBeUndefined()
 })
 
 test('mass changes and failed backups raise alerts', () => {

@@ -12,6 +12,7 @@ from hasys.api.schema.post_apply_state_checks import PendingState
 from hasys.model.backup_location import check_location
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
+from hasys.model.snapshots import Snapshot, find_mass_change
 from hasys.v1 import objects_pb2 as pb
 
 NO_REPOSITORY = "none"
@@ -116,6 +117,27 @@ def current_status(group: pb.Group) -> pb.GroupBackupStatus:
     """Return the stored status, or an empty one if that describes a former repository."""
     status = group.status.backup
     return status if status.repository == group.spec.backup.repository else pb.GroupBackupStatus()
+
+
+def list_recent_changes(group: pb.Group) -> list[str]:
+    """Return the IDs of the backups that found a recent mass change whose effect is still in the group's data."""
+    history = [
+        Snapshot(
+            info.id,
+            info.time.ToMicroseconds() / 1e6,
+            reason=info.reason,
+            mass_changes=("/",) if info.mass_change else (),  # The status does not name the directories.
+            previous=info.last_intact,
+        )
+        for info in current_status(group).backups
+        if not info.inherited
+    ]
+    restore = group.status.restore
+    return [
+        item.id
+        for item in find_mass_change(history, restore.undo_time.seconds).found_in
+        if not (restore.phase == "Restored" and restore.time.seconds < int(item.time) <= restore.updated.seconds)
+    ]
 
 
 def grace_seconds(spec: pb.GroupBackup) -> int:

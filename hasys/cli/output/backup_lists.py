@@ -21,7 +21,7 @@ from hasys.cli.output.printing import make_table, make_time_formatter, stdout_co
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
-from hasys.model.snapshots import UNDO, Entry, Snapshot, format_time
+from hasys.model.snapshots import UNDO, Entry, Snapshot, find_mass_change, format_time
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.data.backup import describe_mass_change
@@ -47,6 +47,7 @@ class GroupListing:
             spec=self.data.spec,
             status=group_backups.current_status(self.data.group),
             overdue=group_backups.is_overdue(self.data.group, time.time()),
+            recent_changes=group_backups.list_recent_changes(self.data.group),
             not_covered=self.data.list_uncovered(),
         )
 
@@ -118,6 +119,17 @@ def group_json(listing: GroupListing) -> dict[str, Any]:
         **({} if listing.snapshots is None else {"backups": list(map(snapshot_json, listing.snapshots))}),
         "databases": {name: backup_status_json(status) for name, status in listing.databases.items()},
         "errors": listing.errors,
+    }
+
+
+def repository_json(repository: str, snapshots: Sequence[Snapshot]) -> dict[str, Any]:
+    """``recentChanges`` has the IDs of the backups that found a mass change that a group's newest backup still has."""
+    owners = {item.group: item.owner for item in snapshots if item.reason != UNDO}
+    changes = (find_mass_change([item for item in snapshots if item.owner == owner]) for owner in owners.values())
+    return {
+        "repository": repository,
+        "backups": list(map(snapshot_json, snapshots)),
+        "recentChanges": [item.id for change in changes for item in change.found_in],
     }
 
 

@@ -8,7 +8,6 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.backup_setup import describe_uncovered
 from hasys.model.coded_messages import msg
-from hasys.model.snapshots import UNDO
 from hasys.v1 import api_pb2 as api
 
 
@@ -30,13 +29,8 @@ def list_backup_problems(view: api.GroupBackupView, format_time: TimeFormatter) 
         yield msg("backup_summary.failed", "the last backup failed: {reason}", reason=get_prose(status, "failure"))
     if view.overdue:
         yield msg("backup_summary.overdue", "a backup is overdue")
-    # A mass change stays in the status for a day of backups, or until a restore.
-    for backup in reversed(status.backups):
-        if backup.reason == UNDO or status.backups[-1].time.seconds - backup.time.seconds > 24 * 3600:
-            break
-        if backup.mass_change:
-            yield msg("backup_summary.mass_change", "mass change of files before {time}", time=format_time(backup.time))
-            break
+    if first := next((backup for backup in status.backups if backup.id in view.recent_changes), None):
+        yield msg("backup_summary.mass_change", "mass change of files before {time}", time=format_time(first.time))
     if status.warning:
         yield get_prose(status, "warning")
 

@@ -6,10 +6,7 @@ from collections.abc import Collection, Sequence
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.snapshots import UNDO, Snapshot, format_time
-
-DOUBT_SECONDS = 7 * 86400
-"""A mass change with which a service has run for this long was intended."""
+from hasys.model.snapshots import UNDO, Snapshot, find_mass_change, format_time
 
 
 def list_history(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[Snapshot]:
@@ -22,31 +19,19 @@ def describe_doubts(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[str
     """Return the reasons why a snapshot may not have the data that its owner wants back."""
     own = [item for item in snapshots if item.group == chosen.group]
     history = list_history(own, chosen)
-    return list(filter(None, (_describe_mass_change(own, history), _describe_rival(own, history))))
+    return list(filter(None, (_describe_mass_change(own, chosen), _describe_rival(own, history))))
 
 
-def _describe_mass_change(snapshots: Sequence[Snapshot], history: Sequence[Snapshot]) -> str:
-    """Ransomware can work for hours, and the backups continue after it. A restore ends the doubt."""
-    chosen = history[0]
-    restores = (item.time for item in snapshots if item.reason == UNDO and item.owner == chosen.owner)
-    since = max((chosen.time - DOUBT_SECONDS, *(time for time in restores if time < chosen.time)))
-    first = next((item for item in history if item.mass_changes and item.time > since), None)
-    if first is None:
-        return ""
-    intact = first
-    for item in history[history.index(first) + 1 :]:
-        if not intact.mass_changes:
-            break
-        if item.id == intact.last_intact or all(other.id != intact.last_intact for other in history):
-            intact = item
-    if intact is first:
+def _describe_mass_change(snapshots: Sequence[Snapshot], chosen: Snapshot) -> str:
+    change = find_mass_change([item for item in snapshots if item.owner == chosen.owner and item.time <= chosen.time])
+    if (intact := change.intact) is None:
         return ""
     return msg(
         "bare_restore.mass_change",
         "this backup of {group} follows a mass change in {paths}, as ransomware causes it; for the last backup before "
         "that ({time}), add '--backup {id}'",
-        group=history[0].group,
-        paths=", ".join(first.mass_changes[:3]),
+        group=chosen.group,
+        paths=", ".join(change.found_in[-1].mass_changes[:3]),
         time=format_time(intact.time),
         id=intact.short_id,
     )

@@ -20,7 +20,7 @@ from hasys.backup.errors import RepositoryError, RepositoryFull, RepositoryLocke
 from hasys.backup.retention import CLOCK_TOLERANCE_SECONDS, find_expired
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.snapshots import SCHEDULED, UNDO, Snapshot, format_time
+from hasys.model.snapshots import SCHEDULED, UNDO, Snapshot, find_mass_change, format_time
 from hasys.reconciler.backups.interfaces import BackupHost, BackupRequest, Duty
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.v1 import objects_pb2 as pb
@@ -316,7 +316,10 @@ class GroupSchedule:
     def _show(self, snapshots: Sequence[Snapshot]) -> None:
         self._own = self._select_own(snapshots)
         shown = {item.id for item in (*snapshots[:1], *snapshots[-LISTED_BACKUPS:])}
-        for item in [item for item in snapshots if item.mass_changes][-LISTED_MASS_CHANGES:]:
+        # With the last restore and the start of a long change, the status gives the same verdict as the repository.
+        shown.update([item.id for item in self._own if item.reason == UNDO][-1:])
+        changes = [item for item in snapshots if item.mass_changes][-LISTED_MASS_CHANGES:]
+        for item in (*find_mass_change(self._own).found_in[:1], *changes):
             shown |= {item.id, item.last_intact}
         del self._status.backups[:]
         owner = owner_of(self._host.group)

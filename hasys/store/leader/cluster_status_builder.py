@@ -312,6 +312,7 @@ class StatusBuilder:
             spec=group.spec.backup,
             status=group_backups.current_status(group),
             overdue=inputs.backup_overdue,
+            recent_changes=group_backups.list_recent_changes(group),
             not_covered=group_backups.list_uncovered(group, filter(None, map(unwrap_resource, members))),
             directories=sorted(filter(None, (obj.replicated_directory.spec.path for obj in members))),
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -18,7 +17,7 @@ from hasys.model.data_restore import Source, no_backups_error, no_common_directo
 from hasys.model.errors import NotFound, Refused
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.postgresql_restore import RecoveryTarget
-from hasys.model.snapshots import UNDO, Snapshot, select_snapshot
+from hasys.model.snapshots import Snapshot, select_snapshot
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.data import listing
 from hasys.workflows.node_calls import CallError, call_step
@@ -29,8 +28,6 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 COMMAND = "hasys data restore"
-MASS_CHANGE_SECONDS = 7 * 24 * 3600
-"""A mass change that the service has outlived for this long counts as intended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,22 +140,6 @@ async def read_snapshots(cluster: Client, subject: Subject, node: str) -> list[S
     if not spec.repository:
         raise no_backups_error(subject.name)
     return await listing.list_snapshots(cluster, listing.Source([node], spec.repository, spec.secrets), subject.name)
-
-
-def find_last_before_mass_change(snapshots: Sequence[Snapshot], restored_at: float) -> Snapshot | None:
-    """Return the last backup before a recent mass change whose effect is still in the newest backup."""
-    regular = [item for item in snapshots if item.reason != UNDO]
-    found = next((item for item in reversed(regular) if item.mass_changes), None)
-    if (
-        found is None
-        or regular[-1].time - found.time > MASS_CHANGE_SECONDS
-        or found.time < restored_at < regular[-1].time
-    ):
-        return None
-    # The damage may have gone on for several intervals.
-    while found.mass_changes and (earlier := regular[: regular.index(found)]):
-        found = {item.id: item for item in earlier}.get(found.last_intact, earlier[-1])
-    return found
 
 
 def plan_restore(

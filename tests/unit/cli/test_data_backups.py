@@ -8,12 +8,14 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from hasys.api.schema.group_backups import list_recent_changes
 from hasys.cli.commands.protect import backup_offer
-from hasys.cli.output.backup_lists import render_files
+from hasys.cli.output.backup_lists import render_files, repository_json
 from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
 from hasys.cli.output.printing import print_renderables
 from hasys.model.errors import Refused
 from hasys.model.snapshots import UNDO, Entry, Snapshot
+from hasys.node.bare_restore.selection import describe_doubts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
@@ -37,11 +39,48 @@ def test_the_offer_never_makes_protect_fail(monkeypatch, may_ask: bool, answers:
     assert [call.args[1].repository for call in set_up.call_args_list] == repositories
 
 
-def test_a_mass_change_is_a_problem_until_a_restore() -> None:
-    view = api.GroupBackupView(status={"backups": [{"mass_change": True}, {}]}, not_covered=["/var/cache/shop"])
-    (problem,) = list_backup_problems(view, lambda _: "09:00")
-    assert has_message(problem, "backup_summary.mass_change")
-    view.status.backups.add(reason=UNDO)
+def build_history(marks: str) -> tuple[list[Snapshot], pb.Group]:
+    """Each character is the backup of one day: ``!`` has a mass change, and ``u`` precedes a restore."""
+    snapshots, group = [], pb.Group()
+    for day, mark in enumerate(marks):
+        time, reason, is_change = day * 86400, UNDO if mark == "u" else "", mark == "!"
+        snapshots.append(Snapshot(str(day), time, reason=reason, mass_changes=("/srv",) * is_change))
+        group.status.backup.backups.add(id=str(day), time={"seconds": time}, reason=reason, mass_change=is_change)
+    return snapshots, group
+
+
+@pytest.mark.parametrize(
+    ("marks", "recent"),
+    [("..", ""), (".!.......", "1"), (".!........", ""), (".!.!!.", "34"), (".!u", "1"), (".!u.", "")],
+)
+def test_the_status_the_listing_and_a_restore_agree_about_a_mass_change(marks: str, recent: str) -> None:
+    snapshots, group = build_history(marks)
+    assert list_recent_changes(group) == repository_json("/backup", snapshots)["recentChanges"] == list(recent)
+    assert bool(describe_doubts(snapshots, snapshots[-1])) == bool(recent)
+
+
+@pytest.mark.parametrize(
+    ("phase", "to_day", "on_day", "is_problem"),
+    [("Restored", 0, 3, False), ("Failed", 0, 3, True), ("Restored", 2, 3, True), ("Restored", 0, 1, True)],
+)
+def test_a_mass_change_is_a_problem_until_a_restore(phase: str, to_day: int, on_day: int, is_problem: bool) -> None:
+    _, group = build_history("..!")
+    restore = group.status.restore
+    restore.phase, restore.time.seconds, restore.updated.seconds = phase, to_day * 86400, on_day * 86400
+    view = api.GroupBackupView(status=group.status.backup, recent_changes=list_recent_changes(group))
+    problems = "\n".join(list_backup_problems(view, lambda _: "09:00"))
+    assert has_message(problems, "backup_summary.mass_change") == is_problem
+
+
+def test_the_mass_change_of_a_lost_cluster_is_history() -> None:
+    _, group = build_history(".!")
+    for backup in group.status.backup.backups:
+        backup.inherited = True
+    assert list_recent_changes(group) == []
+
+
+def test_uncovered_data_is_named_but_is_no_problem() -> None:
+    view = api.GroupBackupView(not_covered=["/var/cache/shop"])
     assert not list(list_backup_problems(view, str))
     assert has_message("\n".join(summarize_backups(view, str)), "data_backup.uncovered", names="/var/cache/shop")
 

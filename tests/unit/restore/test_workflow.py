@@ -11,10 +11,10 @@ from hasys.api.schema.node_steps.base import StepCall
 from hasys.model import cluster_level
 from hasys.model.data_restore import DONE, Marker, Outcome, Prepared, Source
 from hasys.model.errors import Refused
-from hasys.model.snapshots import REQUESTED, UNDO, Snapshot
+from hasys.model.snapshots import REQUESTED, UNDO, Snapshot, find_mass_change
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.restores import execution, planning
-from hasys.workflows.restores.planning import Subject, find_last_before_mass_change, plan_restore, plan_undo
+from hasys.workflows.restores.planning import Subject, plan_restore, plan_undo
 from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.anyio
@@ -56,7 +56,7 @@ def test_proposal_after_a_mass_change(history: str, restored_at: float, expected
         )
         for day, kind in enumerate(history)
     ]
-    found = find_last_before_mass_change(snapshots, restored_at * 86400)
+    found = find_mass_change(snapshots, restored_at * 86400).intact
     assert (found and found.id) == expected
 
 

@@ -22,8 +22,6 @@ export const BACKUP_STATES = {
 } as const satisfies Record<string, Condition>
 export type BackupState = keyof typeof BACKUP_STATES
 
-/** A change that nobody has undone within a long weekend was probably intended. */
-const MASS_CHANGE_SHOWN_MS = 3 * 86_400_000
 const UNSUPPORTED_KINDS = ['ReplicatedVolume', 'SharedDisk']
 
 export const toMs = (time: Timestamp | undefined) => (time ? timestampMs(time) : 0)
@@ -81,14 +79,6 @@ export function getUncovered(view: GroupView): string[] {
   )
 }
 
-/** Return the backups that found a mass change recently, unless the service has been restored and backed up since. */
-export function listRecentChanges(backups: readonly GroupBackupInfo[]): GroupBackupInfo[] {
-  const latest = toMs(getLatest(backups)?.time)
-  const restores = backups.filter(({ reason, time }) => reason === 'undo' && toMs(time) < latest)
-  const start = Math.max(latest - MASS_CHANGE_SHOWN_MS, toMs(restores.at(-1)?.time))
-  return backups.filter(({ massChange, time }) => massChange && toMs(time) > start)
-}
-
 export interface MassChange {
   /** The first backup that found the change. */
   readonly first: GroupBackupInfo
@@ -96,17 +86,11 @@ export interface MassChange {
   readonly before?: GroupBackupInfo
 }
 
-/**
- * Return the first mass change that was neither dismissed nor undone by a restore. Ransomware can take several
- * backups to finish, so the backup before the last mass change may already be damaged.
- */
+/** Return the part of the mass change that the cluster reports and that the user has not dismissed. */
 export function findMassChange(view: GroupView, dismissedUntil = 0): MassChange | undefined {
-  const { restore } = view
-  const isUndone = (time: number) =>
-    restore?.phase === 'Restored' && toMs(restore.time) < time && time <= toMs(restore.updated)
   const backups = getBackups(view)
-  const first = listRecentChanges(backups).find(
-    ({ inherited, time }) => !inherited && toMs(time) > dismissedUntil && !isUndone(toMs(time)),
+  const first = backups.find(
+    ({ id, time }) => view.backup?.recentChanges.includes(id) && toMs(time) > dismissedUntil,
   )
   return first && { first, before: backups.find(({ id }) => id === first.lastIntact) }
 }

@@ -118,7 +118,7 @@ async def _read_databases(cluster: ClusterClient, data: GroupData) -> GroupListi
 async def _show_repository(cluster: ClusterClient, source: Source, query: _Query) -> None:
     snapshots = await list_snapshots(cluster, source, query.group)
     if query.is_json:
-        print_json({"repository": source.repository, "backups": list(map(backup_lists.snapshot_json, snapshots))})
+        print_json(backup_lists.repository_json(source.repository, snapshots))
     else:
         print_renderables([backup_lists.render_snapshots(snapshots, with_origin=True)])
 

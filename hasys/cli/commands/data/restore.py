@@ -26,7 +26,7 @@ from hasys.model.data_restore import Source, not_mounted_error
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.output_decoding import decode_output
 from hasys.model.protected_paths import is_within
-from hasys.model.snapshots import Snapshot, select_snapshot
+from hasys.model.snapshots import Snapshot, find_mass_change, select_snapshot
 from hasys.node.config_discovery import load_local_config
 from hasys.workflows.restores import execution, planning
 from hasys.workflows.restores.planning import Plan, Subject
@@ -200,7 +200,7 @@ def _choose_snapshot(subject: Subject, node: str, options: _Options) -> Snapshot
     if time is not None and int(chosen.time) > time:
         raise Refused(msg("cli_data_restore.backup_too_new", "{backup} is newer than --time", backup=_describe(chosen)))
     history = [item for item in snapshots if item.owner == chosen.owner]
-    intact = planning.find_last_before_mass_change(history, subject.group.status.restore.undo_time.seconds)
+    intact = find_mass_change(history, subject.group.status.restore.undo_time.seconds).intact
     if intact is not None and intact.time < chosen.time:
         _warn(
             msg(

@@ -6,13 +6,13 @@ import { Panel } from '../../components/Panel'
 import { NodeChoice, TaskForm, useNodeChoice } from '../../components/recovery/TaskButton'
 import type { GroupBackupInfo } from '../../generated/hasys/v1/objects_pb'
 import { useI18n } from '../../i18n/format'
-import { getLatest, listRecentChanges } from '../../state/backups'
+import { getLatest } from '../../state/backups'
 import { getRespondingNodes } from '../../state/recovery'
 import type { Cluster } from '../../state/snapshot'
 import { readTaskOutput, useTasks } from '../../state/tasks'
 import { groupPath } from '../../state/url'
 import { Failure, JobPage } from '../servers/parts'
-import { parseBackups } from './listings'
+import { parseRepository } from './listings'
 import { RepositoryFields } from './RepositoryFields'
 import { type RestorePoint, RestorePointFields, toPointOption } from './RestorePoint'
 import { isValidLocation, NO_REPOSITORY, toSecrets } from './repository'
@@ -48,12 +48,12 @@ function RepositoryForm({ cluster }: { cluster: Cluster }) {
     mutationFn: async ({ secrets }: Access) => {
       const command = ['data', 'backups', option, '--output=json', '--yes']
       const task = await tasks.query({ node, secrets, title: t('data.listBackups'), arguments: command })
-      return task.state === 'Succeeded' ? parseBackups(await readTaskOutput(cluster.id, task)) : undefined
+      return task.state === 'Succeeded' ? parseRepository(await readTaskOutput(cluster.id, task)) : undefined
     },
     gcTime: 0,
   })
   const found = JSON.stringify(listing.variables) === JSON.stringify(access) ? listing.data : undefined
-  const groups = [...(found?.keys() ?? [])]
+  const groups = [...(found?.groups.keys() ?? [])]
   const group = groups.includes(chosen) ? chosen : groups[0]
   return (
     <>
@@ -101,7 +101,8 @@ function RepositoryForm({ cluster }: { cluster: Cluster }) {
           <GroupForm
             key={group}
             {...{ cluster, access, group }}
-            backups={found?.get(group) ?? []}
+            backups={found?.groups.get(group) ?? []}
+            recentChanges={found?.recentChanges ?? []}
             onClose={listing.reset}
           />
         </Panel>
@@ -115,13 +116,14 @@ interface GroupFormProps {
   access: Access
   group: string
   backups: GroupBackupInfo[]
+  recentChanges: string[]
   onClose: () => void
 }
 
-function GroupForm({ cluster, access, group, backups, onClose }: GroupFormProps) {
+function GroupForm({ cluster, access, group, backups, recentChanges, onClose }: GroupFormProps) {
   const { t, fullTime } = useI18n()
   const [, navigate] = useLocation()
-  const [change] = listRecentChanges(backups)
+  const change = backups.find(({ id }) => recentChanges.includes(id))
   const proposed = change ? backups.find(({ id }) => id === change.lastIntact) : getLatest(backups)
   const [point, setPoint] = useState<RestorePoint>({ backup: proposed?.id })
   const [addresses, setAddresses] = useState<string[]>([])

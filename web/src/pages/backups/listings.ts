@@ -22,6 +22,12 @@ export function parseBackups(output: string): Map<string, GroupBackupInfo[]> {
   return groups
 }
 
+/** Return the backups in a repository, and the IDs of those that found a recent mass change. */
+export const parseRepository = (output: string) => ({
+  groups: parseBackups(output),
+  recentChanges: JSON.parse(output).recentChanges as string[],
+})
+
 /** Return the backups of both lists, oldest first. */
 export function mergeBackups(listed: GroupBackupInfo[], recent: GroupBackupInfo[]): GroupBackupInfo[] {
   const byId = new Map([...listed, ...recent].map((backup) => [backup.id, backup]))
