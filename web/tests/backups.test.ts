@@ -3,7 +3,7 @@ import { timestampFromMs } from '@bufbuild/protobuf/wkt'
 import { expect, test } from 'vitest'
 import { LiveSchema } from '../src/generated/hasys/manager/v1/manager_pb'
 import { GroupViewSchema } from '../src/generated/hasys/v1/api_pb'
-import { containsPassword, generatePassphrase, toSecrets } from '../src/pages/backups/repository'
+import { containsPassword, generatePassphrase, toSecrets, withHostKey } from '../src/pages/backups/repository'
 import { getAlerts } from '../src/state/alerts'
 import { findMassChange, getBackupState, getLastBackupTime } from '../src/state/backups'
 import { applyMessage, EMPTY_SNAPSHOT } from '../src/state/snapshot'
@@ -82,6 +82,14 @@ test('credentials go only to the kind of repository that they belong to', () => 
   expect(toSecrets({ ...values, location: 'sftp:nas:/x' }, '')).toEqual({ 'secret-file': 'KEY\n' })
   expect(toSecrets({ ...values, location: 's3:nas/b' }, '')).toEqual({
     'secret-file': 'AWS_ACCESS_KEY_ID="id"\nAWS_SECRET_ACCESS_KEY="a$b#c"\n',
+  })
+})
+
+test('a task for SFTP names the host key, even if none is confirmed yet', () => {
+  expect(withHostKey({}, '/mnt', '')).toEqual({})
+  expect(withHostKey({}, 'sftp:nas:/x', '')).toEqual({ 'secret-file': 'HOST_KEY=\n' })
+  expect(withHostKey({ 'secret-file': 'KEY\n' }, 'sftp:nas:/x', 'SHA256:a')).toEqual({
+    'secret-file': 'KEY\nHOST_KEY=SHA256:a\n',
   })
 })
 

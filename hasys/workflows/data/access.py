@@ -10,7 +10,7 @@ from hasys.model.backup_setup import RESTIC, SSH, Access, Envelope, HostKey, Nod
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util.backup_secrets import KNOWN_HOSTS, PASSPHRASE
-from hasys.workflows.data.secret_files import generate_passphrase
+from hasys.workflows.data.secret_files import HOST_KEY, generate_passphrase
 from hasys.workflows.node_calls import call_step
 
 if TYPE_CHECKING:
@@ -74,8 +74,7 @@ async def connect_repository(
 
     if repository.startswith("sftp:"):
         host_key = await call_step(cluster, node, steps.read_host_key(repository, base))
-        if not host_key.is_trusted:
-            dialog.trust(host_key)
+        _check_host_key(host_key, given.pop(HOST_KEY, None), dialog)
         given[KNOWN_HOSTS] = host_key.known_hosts
     access = await connect()
     if access.rejected_key and dialog.authorize(repository, host_key, access.rejected_key):
@@ -94,6 +93,32 @@ async def connect_repository(
             )
         )
     return access
+
+
+async def preview_host_key(cluster: Client, repository: str, facts: Mapping[str, NodeFacts]) -> HostKey | None:
+    """Return the key of an SFTP server, unless no node can read it without installing ssh."""
+    for node, found in facts.items():
+        if repository.startswith("sftp:") and SSH not in found.missing_programs:
+            return await call_step(cluster, node, steps.read_host_key(repository, next(iter(found.secret_sets), "")))
+    return None
+
+
+def _check_host_key(key: HostKey, expected: str | None, dialog: Dialog) -> None:
+    """An ``expected`` fingerprint answers the question about a new server. An empty one accepts only a known server."""
+    if key.has_changed and expected in (None, "", key.fingerprint):
+        dialog.trust(key)
+    elif expected is None:
+        if not key.is_trusted:
+            dialog.trust(key)
+    elif key.fingerprint != expected and (expected or not key.is_trusted):
+        raise Refused(
+            msg(
+                "backup_setup.unconfirmed_host_key",
+                "the SFTP server has the key {key}, which you have not confirmed; compare it with the server's own "
+                "fingerprint, and then confirm it in the web manager's form, or as HOST_KEY in --secret-file",
+                key=key.fingerprint,
+            )
+        )
 
 
 async def copy_secrets(cluster: Client, secrets: str, source: str, nodes: Sequence[str]) -> None:

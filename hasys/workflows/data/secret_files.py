@@ -15,11 +15,14 @@ from hasys.util.backup_secrets import CA, ENVIRONMENT, PASSPHRASE, SSH_KEY
 
 MAX_FILE_BYTES = 10 * 1024
 """An envelope with a whole set must fit into one argument of a step."""
+HOST_KEY = "host-key"
+"""The fingerprint that an SFTP server must have. Unlike the other files, it does not become part of a set."""
 _ALPHABET = "abcdefghjkmnpqrstuvwxyz23456789"
 """It has no characters that look alike, because people copy the passphrase from paper."""
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 _PRIVATE_KEY = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END \1-----", re.DOTALL)
 _ASSIGNMENT = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*(["']?)(.*?)\2(?:\s+#[^"']*)?""")
+_HOST_KEY = re.compile(r"""HOST_KEY *= *(["']?)(SHA256:[A-Za-z0-9+/]{43}|)\1""")
 _S3_KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _VARIABLES = {"s3": (*_S3_KEYS, "AWS_DEFAULT_REGION"), "rest": ("RESTIC_REST_USERNAME", "RESTIC_REST_PASSWORD")}
 _ALIASES = {"REGION": "AWS_DEFAULT_REGION", "AWS_REGION": "AWS_DEFAULT_REGION"}
@@ -52,9 +55,7 @@ def _read_credentials(repository: str, file: Path) -> dict[str, str]:
     kind = repository.partition(":")[0]
     text = "\n".join(line.strip() for line in text_file_decoding.decode(str(file), _read(file)).split("\n"))
     if kind == "sftp":
-        if not (key := _PRIVATE_KEY.search(text)):
-            raise Refused(msg("backup_setup.not_ssh_key", "{path}: expected a private key of OpenSSH", path=file))
-        return {SSH_KEY: f"{key[0]}\n"}
+        return _parse_ssh_keys(file, text)
     if kind not in _VARIABLES:
         raise Refused(msg("backup_setup.no_credentials_needed", "a directory needs no --secret-file"))
     certificates = "".join(f"{block}\n" for block in _CERTIFICATE.findall(text))
@@ -63,6 +64,23 @@ def _read_credentials(repository: str, file: Path) -> dict[str, str]:
     if kind == "s3":
         parse_credentials(environment.encode(), file)
     return {name: content for name, content in ((ENVIRONMENT, environment), (CA, certificates)) if content}
+
+
+def _parse_ssh_keys(file: Path, text: str) -> dict[str, str]:
+    """Refuse any other text, because a mistyped ``HOST_KEY`` would let ``--yes`` trust every server."""
+    files = {SSH_KEY: f"{key[0]}\n"} if (key := _PRIVATE_KEY.search(text)) else {}
+    rest = "\n".join(line for line in _PRIVATE_KEY.sub("", text).split("\n") if line and not line.startswith("#"))
+    if match := _HOST_KEY.fullmatch(rest):
+        files[HOST_KEY] = match[2]
+    elif rest or not files:
+        raise Refused(
+            msg(
+                "backup_setup.not_ssh_key",
+                "{path}: expected a private key of OpenSSH, a line HOST_KEY=SHA256:FINGERPRINT, or both",
+                path=file,
+            )
+        )
+    return files
 
 
 def _parse_assignments(file: Path, text: str, allowed: tuple[str, ...]) -> str:

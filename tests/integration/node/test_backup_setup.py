@@ -19,8 +19,9 @@ from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.node_steps.replies import read_reply
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.node_diagnostics_service import NodesService
+from hasys.cli.commands.data.dialog import TerminalDialog
 from hasys.config import NodeConfig
-from hasys.model.backup_setup import Access, Envelope
+from hasys.model.backup_setup import Access, Envelope, NodeFacts
 from hasys.model.errors import NotFound, Refused
 from hasys.node.backup_setup import access, inspection, sftp, transfer
 from hasys.node.backup_setup.steps import get_handlers
@@ -30,6 +31,7 @@ from hasys.util import backup_secrets, envelopes
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.data import access as workflow
+from hasys.workflows.data.secret_files import read_secret_files
 from tests.support.backups.repositories import PASSPHRASE, create_repository
 from tests.support.backups.servers import append_only_server, s3_server, sftp_server
 from tests.support.messages import has_message, pattern
@@ -123,6 +125,28 @@ def test_an_sftp_setup_is_repeated_with_the_same_key(config: NodeConfig, tmp_pat
         assert sftp.read_host_key(config, location, name).is_trusted
         backup_secrets.write_set(config.path, "old", {"known-hosts": "host ssh-ed25519 AAAA"})
         assert sftp.read_host_key(config, location, "old").has_changed
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="sshd needs root")
+def test_an_sftp_setup_uses_only_the_host_key_of_its_plan(config: NodeConfig, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(workflow, "call_step", lambda _, __, call: asyncio.to_thread(run_on_node, config, call))
+    with sftp_server(tmp_path) as (location, keys):
+
+        def set_up(fingerprint: str, base: str = "", *, yes: bool = True) -> str:
+            (file := tmp_path / "secret").write_text(f"{keys['ssh-key']}HOST_KEY={fingerprint}\n")
+            files, dialog = {**read_secret_files(location, None, file), "passphrase": PASSPHRASE}, TerminalDialog(yes)
+            connection = workflow.connect_repository(Mock(), "n1", location, base, files, dialog, create=False)
+            return asyncio.run(connection).secrets
+
+        shown = asyncio.run(workflow.preview_host_key(Mock(), location, {"n1": NodeFacts()})).fingerprint
+        name, other = set_up(shown, yes=False), f"SHA256:{'A' * 43}"
+        assert set_up("", name) == name
+        for fingerprint, base in (("", ""), (other, ""), (other, name)):
+            with pytest.raises(Refused, match=pattern("backup_setup.unconfirmed_host_key")):
+                set_up(fingerprint, base)
+        backup_secrets.write_set(config.path, "old", {"known-hosts": "host ssh-ed25519 AAAA"})
+        with pytest.raises(Refused, match=pattern("cli_data.new_key_refused")):
+            set_up(shown, "old")
 
 
 @pytest.mark.deep

@@ -55,6 +55,7 @@ def test_credentials_have_one_stored_form(tmp_path: Path, text: str) -> None:
         (BUCKET, "AWS_SECRET_ACCESS_KEY=hidden", "arbiter_location.invalid_credentials"),
         (BUCKET, KEYS * 2, "arbiter_location.invalid_credentials"),
         ("sftp:storage.example:a", "ssh-ed25519 hidden", "backup_setup.not_ssh_key"),
+        ("sftp:storage.example:a", "HOST_KEY=MD5:hidden", "backup_setup.not_ssh_key"),
         ("/mnt/backup", KEYS, "backup_setup.no_credentials_needed"),
     ],
 )

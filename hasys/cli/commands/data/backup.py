@@ -17,7 +17,7 @@ from hasys.cli.name_completion import GROUP
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NoMajority, Refused
 from hasys.workflows.data import setup, setup_plan
-from hasys.workflows.data.access import describe_installations
+from hasys.workflows.data.access import describe_installations, preview_host_key
 from hasys.workflows.data.backup import back_up
 from hasys.workflows.data.group_data import GroupData, find_group_data
 from hasys.workflows.data.secret_files import read_secret_files
@@ -94,6 +94,8 @@ def set_up(
         dialog.report(line)
     for line in setup_plan.list_warnings(plan):
         dialog.warn(line)
+    if dry_run and (key := run_with_client(lambda cluster: preview_host_key(cluster, repository, plan.facts))):
+        dialog.show_host_key(key)
     if not dry_run:
         run_with_client(lambda cluster: setup.execute_setup(cluster, plan, files, dialog))
         dialog.report(msg("cli_data.saved", "saved the backup settings of {group}", group=group))

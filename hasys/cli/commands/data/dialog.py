@@ -40,7 +40,7 @@ class TerminalDialog:
     def confirm(self, question: str) -> bool:
         return self.yes or (sys.stdin.isatty() and click.confirm(translate(question, err=True), None, err=True))
 
-    def trust(self, key: HostKey) -> None:
+    def show_host_key(self, key: HostKey) -> None:
         self.report(msg("cli_data.host_key", "The key of the SFTP server is {key}", key=key.fingerprint))
         if key.has_changed:
             self.warn(
@@ -50,6 +50,9 @@ class TerminalDialog:
                     "impersonating it",
                 )
             )
+
+    def trust(self, key: HostKey) -> None:
+        self.show_host_key(key)
         is_accepted = self.confirm(msg("cli_data.confirm_host_key", "Trust this server?"))
         if key.has_changed and (self.yes or not is_accepted):
             raise Refused(

@@ -37,7 +37,8 @@ def repository_options(command: CommandFunction) -> CommandFunction:
     file = click.Path(path_type=Path)
     for option in (
         click.option("--secret-file", type=file, metavar="FILE",
-                     help="The credentials of S3 or a REST server as NAME=VALUE lines, or a private key for SFTP."),
+                     help="The credentials of S3 or a REST server as NAME=VALUE lines. For SFTP, a private key, "
+                          "a line HOST_KEY=FINGERPRINT, or both."),
         click.option("--passphrase-file", type=file, metavar="FILE", help="A file with the repository's passphrase."),
         click.option("--repository", type=parse_repository, metavar="REPOSITORY",
                      callback=lambda _, __, text: text or "",

@@ -19,7 +19,7 @@ interface TaskButtonProps {
   /** Keeps the form open until the task succeeds, so that a failure does not lose its values. */
   closesOnSuccess?: boolean
   /** A command that changes nothing. It must succeed, and its output is shown, before the user can confirm. */
-  check?: { label: string; command: string[] }
+  check?: { label: string; command: string[]; secrets?: TaskSpec['secrets']; onEnded?: (task: Task) => void }
   /** Statements that the user must tick. */
   statements?: string[]
   /** The text that the user must type to confirm an action that could destroy data. */
@@ -74,10 +74,11 @@ export function TaskForm(props: TaskButtonProps & { onClose: () => void }) {
   const tasks = useTasks(props.cluster)
   const [ticked, setTicked] = useState<string[]>([])
   const [confirmation, setConfirmation] = useState('')
-  const checkKey = JSON.stringify([node, check?.command, secrets])
+  const checkSpec = { node, arguments: check?.command ?? [], secrets: check?.secrets ?? secrets }
+  const checkKey = JSON.stringify(checkSpec)
   const checkMutation = useMutation({
-    mutationFn: (_key: string) =>
-      tasks.query({ node, secrets, title: `${title}: ${check?.label}`, arguments: check?.command ?? [] }),
+    mutationFn: (_key: string) => tasks.query({ ...checkSpec, title: `${title}: ${check?.label}` }),
+    onSuccess: (task) => check?.onEnded?.(task),
     gcTime: 0,
   })
   const run = useMutation({
@@ -107,7 +108,7 @@ export function TaskForm(props: TaskButtonProps & { onClose: () => void }) {
       {props.children}
       {statements.length > 0 && (
         <Checkbox.Group value={ticked} onChange={setTicked}>
-          <div className={classes.options}>
+          <div className={classes.options} style={{ overflowWrap: 'anywhere' }}>
             {statements.map((statement) => (
               <Checkbox key={statement} color="red" value={statement} label={statement} />
             ))}

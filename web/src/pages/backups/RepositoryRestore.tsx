@@ -1,4 +1,4 @@
-import { Alert, Button, NativeSelect, PasswordInput, TagsInput } from '@mantine/core'
+import { Alert, Button, Checkbox, NativeSelect, PasswordInput, TagsInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useState } from 'react'
 import { useLocation } from 'wouter'
@@ -8,14 +8,16 @@ import type { GroupBackupInfo } from '../../generated/hasys/v1/objects_pb'
 import { useI18n } from '../../i18n/format'
 import { getLatest } from '../../state/backups'
 import { getRespondingNodes } from '../../state/recovery'
+import { showTask } from '../../state/shownTask'
 import type { Cluster } from '../../state/snapshot'
 import { readTaskOutput, useTasks } from '../../state/tasks'
 import { groupPath } from '../../state/url'
 import { Failure, JobPage } from '../servers/parts'
+import { useHostKey } from './hostKey'
 import { parseRepository } from './listings'
 import { RepositoryFields } from './RepositoryFields'
 import { type RestorePoint, RestorePointFields, toPointOption } from './RestorePoint'
-import { isValidLocation, NO_REPOSITORY, toSecrets } from './repository'
+import { isValidLocation, NO_REPOSITORY, toSecrets, withHostKey } from './repository'
 
 /** Bring back a group on a new cluster, with nothing but its repository and the passphrase. */
 export default function RepositoryRestore({ cluster }: { cluster: string }) {
@@ -42,12 +44,22 @@ function RepositoryForm({ cluster }: { cluster: Cluster }) {
   const [chosen, setChosen] = useState('')
   const nodes = getRespondingNodes(cluster, cluster.view?.home)
   const [node, setNode] = useNodeChoice(nodes)
-  const option = `--repository=${repository.location.trim()}`
-  const access = { node, option, secrets: toSecrets(repository, passphrase) }
+  const location = repository.location.trim()
+  const [hostKey, readHostKey] = useHostKey(location)
+  const [trusted, setTrusted] = useState('')
+  const isTrusted = !hostKey || trusted === hostKey
+  const option = `--repository=${location}`
+  const access = {
+    node,
+    option,
+    secrets: withHostKey(toSecrets(repository, passphrase), location, isTrusted ? hostKey : ''),
+  }
   const listing = useMutation({
     mutationFn: async ({ secrets }: Access) => {
       const command = ['data', 'backups', option, '--output=json', '--yes']
       const task = await tasks.query({ node, secrets, title: t('data.listBackups'), arguments: command })
+      // The first contact with an SFTP server ends at its key, which is a question for the user and not an error.
+      if (task.state === 'Failed' && readHostKey(task) && !hostKey) showTask(cluster.id, undefined)
       return task.state === 'Succeeded' ? parseRepository(await readTaskOutput(cluster.id, task)) : undefined
     },
     gcTime: 0,
@@ -74,6 +86,14 @@ function RepositoryForm({ cluster }: { cluster: Cluster }) {
             onChange={(event) => setPassphrase(event.currentTarget.value)}
           />
           <NodeChoice label={t('data.firstNode')} nodes={nodes} value={node} onChange={setNode} />
+          {hostKey && (
+            <Checkbox
+              label={t('data.trustHostKey', { fingerprint: hostKey })}
+              style={{ overflowWrap: 'anywhere' }}
+              checked={isTrusted}
+              onChange={(event) => setTrusted(event.currentTarget.checked ? hostKey : '')}
+            />
+          )}
           <Failure text={listing.error?.message} />
           <Failure text={found && !group && t('data.emptyRepository')} />
           <div className="row wrap">
@@ -81,7 +101,7 @@ function RepositoryForm({ cluster }: { cluster: Cluster }) {
               type="submit"
               variant={group ? 'default' : 'filled'}
               loading={listing.isPending}
-              disabled={!node || !passphrase || !isValidLocation(repository.location)}
+              disabled={!node || !passphrase || !isValidLocation(location) || !isTrusted}
             >
               {t('data.listBackups')}
             </Button>

@@ -7,8 +7,9 @@ import { getGroupViews } from '../../state/servers'
 import classes from '../servers/Servers.module.css'
 import { DAY, DurationSelect, HOUR } from './DurationSelect'
 import { type GroupProps, getTaskTarget } from './group'
+import { useHostKey } from './hostKey'
 import { RepositoryFields } from './RepositoryFields'
-import { generatePassphrase, isValidLocation, NO_REPOSITORY, toSecrets } from './repository'
+import { generatePassphrase, isValidLocation, NO_REPOSITORY, toSecrets, withHostKey } from './repository'
 
 const INTERVALS = [0, HOUR / 4, HOUR, 6 * HOUR, DAY, 7 * DAY]
 const RETENTIONS = [7, 14, 30, 90, 365].map((days) => days * DAY)
@@ -34,10 +35,12 @@ export function SettingsDialog({ onClose, ...group }: GroupProps & { onClose: ()
   const mayHaveBackups = own !== undefined || !needsPassphrase
   const deletesBackups = !isAppendOnly && (isNew ? mayHaveBackups : keep < storedKeep || stored?.appendOnly)
   const secrets = toSecrets(repository, needsPassphrase ? (own ?? generated) : '')
+  const connects = isNew || Object.keys(secrets).length > 0
+  const [hostKey, readHostKey] = useHostKey(location)
   const options = [
     ...(every !== storedEvery ? [`--every=${toOption(every)}`] : []),
     ...(isNew || keep !== storedKeep ? [`--keep=${toOption(keep)}`] : []),
-    ...(isNew || Object.keys(secrets).length ? [`--repository=${location}`] : []),
+    ...(connects ? [`--repository=${location}`] : []),
     ...(isAppendOnly ? ['--append-only'] : backup?.spec?.appendOnly ? ['--no-append-only'] : []),
   ]
   const command = ['data', 'backup', name, ...options]
@@ -46,11 +49,20 @@ export function SettingsDialog({ onClose, ...group }: GroupProps & { onClose: ()
     <FormDialog title={title} onClose={onClose}>
       <TaskForm
         {...getTaskTarget(group)}
-        {...{ title, secrets, onClose }}
+        {...{ title, onClose }}
+        secrets={connects ? withHostKey(secrets, location, hostKey) : secrets}
+        onEnded={readHostKey}
         label={t(stored ? 'data.save' : 'data.setUp')}
-        check={isNew ? { label: t('data.plan'), command: [...command, '--dry-run'] } : undefined}
+        check={
+          isNew
+            ? { label: t('data.plan'), command: [...command, '--dry-run'], secrets, onEnded: readHostKey }
+            : undefined
+        }
         command={[...command, '--yes']}
-        statements={needsPassphrase ? [t('data.passphraseSaved')] : []}
+        statements={[
+          ...(needsPassphrase ? [t('data.passphraseSaved')] : []),
+          ...(hostKey ? [t('data.trustHostKey', { fingerprint: hostKey })] : []),
+        ]}
         confirmationText={stored && (isNew || deletesBackups) ? name : undefined}
         incomplete={!options.length || !isValidLocation(location) || (needsPassphrase && own === '')}
         closesOnSuccess

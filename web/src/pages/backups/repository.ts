@@ -62,3 +62,9 @@ export function generatePassphrase(): string {
     Array.from(crypto.getRandomValues(new Uint8Array(5)), (byte) => ALPHABET[byte % ALPHABET.length]).join('')
   return Array.from({ length: 6 }, createBlock).join('-')
 }
+
+/** Add the fingerprint that an SFTP server must have. With an empty one, even `--yes` trusts no new server. */
+export function withHostKey(secrets: Record<string, string>, location: string, fingerprint: string) {
+  if (getRepositoryKind(location) !== 'sftp') return secrets
+  return { ...secrets, 'secret-file': `${secrets['secret-file'] ?? ''}HOST_KEY=${fingerprint}\n` }
+}
