@@ -26,14 +26,24 @@ if TYPE_CHECKING:
 
 PROGRESS_SECONDS = 10.0
 _ARCHIVER_START_SECONDS = 15.0
+_DATABASE_TIME_PRECISION_SECONDS = 1.0
+"""pgBackRest records the end of a backup in whole seconds."""
 _Result = TypeVar("_Result")
 
 
-async def back_up(cluster: Client, data: GroupData, report: ProgressCallback, warn: ProgressCallback) -> None:
-    """Raise ``HasysError`` if any part fails, after trying the others."""
+async def back_up(
+    cluster: Client, data: GroupData, report: ProgressCallback, warn: ProgressCallback, *, is_first: bool = False
+) -> None:
+    """Raise ``HasysError`` if any part fails, after trying the others.
+
+    A restore returns the databases to the time of the snapshot, so their first backups must end before it.
+    """
     if not data.has_backups:
         raise NotFound(not_set_up_message(data.name))
     errors = []
+    if is_first and data.databases:
+        errors += await _back_up_databases(cluster, data, report)
+        await asyncio.sleep(_DATABASE_TIME_PRECISION_SECONDS)
     if data.spec.repository:
         try:
             _report_snapshot(await _take_snapshot(cluster, data, report, warn), report, warn)
@@ -41,12 +51,8 @@ async def back_up(cluster: Client, data: GroupData, report: ProgressCallback, wa
                 warn(notes)
         except Refused as error:
             errors.append(str(error))
-    for name, database in data.databases.items():
-        if database.spec.HasField("backup"):
-            try:
-                await _back_up_database(cluster, name, report)
-            except Refused as error:
-                errors.append(concat(f"PostgreSQL {name}: ", error))
+    if not is_first:
+        errors += await _back_up_databases(cluster, data, report)
     if names := data.list_uncovered():
         warn(describe_uncovered(names))
     if errors:
@@ -87,6 +93,18 @@ def describe_mass_change(snapshot: Snapshot) -> str:
         id=(snapshot.last_intact or snapshot.previous)[:8],
         paths=", ".join(snapshot.mass_changes),
     )
+
+
+async def _back_up_databases(cluster: Client, data: GroupData, report: ProgressCallback) -> list[str]:
+    """Return the errors."""
+    errors: list[str] = []
+    for name, database in data.databases.items():
+        if database.spec.HasField("backup"):
+            try:
+                await _back_up_database(cluster, name, report)
+            except Refused as error:
+                errors.append(concat(f"PostgreSQL {name}: ", error))
+    return errors
 
 
 async def _back_up_database(cluster: Client, name: str, report: ProgressCallback) -> None:

@@ -100,7 +100,7 @@ def set_up(
         run_with_client(lambda cluster: setup.execute_setup(cluster, plan, files, dialog))
         dialog.report(msg("cli_data.saved", "saved the backup settings of {group}", group=group))
         if plan.facts:
-            _back_up_now(group, dialog)
+            _back_up_now(group, dialog, is_first=True)
 
 
 def _find_for_change(group: str) -> GroupData:
@@ -115,9 +115,9 @@ def _find_for_change(group: str) -> GroupData:
         raise NoMajority(concat(error, "\n", advice)) from None
 
 
-def _back_up_now(group: str, dialog: TerminalDialog) -> None:
+def _back_up_now(group: str, dialog: TerminalDialog, *, is_first: bool = False) -> None:
     async def run(cluster: ClusterClient) -> None:
-        await back_up(cluster, await find_group_data(cluster, group), dialog.report, dialog.warn)
+        await back_up(cluster, await find_group_data(cluster, group), dialog.report, dialog.warn, is_first=is_first)
 
     run_even_alone(run)
 
