@@ -847,7 +847,7 @@ class DrillSchedule(_message.Message):
 
     @_builtins.property
     def limit(self) -> _duration_pb2.Duration:
-        """A drill that takes longer is aborted and counts as failed. The progress of a restore extends a limit of 30m or more."""
+        """A drill that takes longer is aborted and counts as failed. The progress of a restore extends only the default of 30m."""
 
     def __init__(
         self,

@@ -55,7 +55,7 @@ class _GroupOrCommandParam(CompletedNameParam):
     default="30m",
     show_default=True,
     metavar="DURATION",
-    help="Stop the drill after this time. The progress of a restore extends a limit of 30m or more.",
+    help="Stop the drill after this time. The progress of a restore extends only the default of 30m.",
 )
 @click.option("--from-backup", is_flag=True, help="Restore the latest backup of the data and test that.")
 @click.option("--time", type=TimeParam(future=False), metavar="TIME",

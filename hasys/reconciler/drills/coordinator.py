@@ -62,8 +62,8 @@ FROZEN_PASSES = (ClonePass.BUSY, ClonePass.ALL) * 4
 """The final pass of each attempt to clone directories. One kind suits many files, and the other scattered changes."""
 CLEANUP_RETRY_SECONDS = 0.5, 5.0
 """The delays between attempts to remove clones. Clones that remain use disk space until the next drill."""
-MIN_EXTENDED_SECONDS = 1800.0
-"""The default timeout. Progress does not extend a shorter one, with which a user may test the time of a recovery."""
+DEFAULT_LIMIT_SECONDS = 1800.0
+"""The only timeout that progress extends. With any other, a user may test the time of a recovery."""
 _LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
 """A command prefix that gives other processes priority on the disk."""
 
@@ -389,7 +389,7 @@ class DrillCoordinator:
             drill.limit.deadline = anyio.current_time() + timeout
             self.progress += 1
 
-        return Deadline(timeout, probe if timeout >= MIN_EXTENDED_SECONDS else None, extend)
+        return Deadline(timeout, probe if timeout == DEFAULT_LIMIT_SECONDS else None, extend)
 
     async def _restore_snapshots(self, drill: Drill) -> bool:
         """Restore directories into the places of their clones, and return whether that succeeded.

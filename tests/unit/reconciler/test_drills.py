@@ -93,7 +93,7 @@ async def test_timeout_is_inconclusive_during_clone_but_failure_during_steps(coo
 
 
 @pytest.mark.parametrize("data", [{"restored_groups": [pb.Group()]}, {"restored": [pb.PostgreSQL()]}])
-@pytest.mark.parametrize(("limit", "works", "ends_at"), [(1800, 2000, 3800), (1800, 0, 1800), (600, 2000, 600)])
+@pytest.mark.parametrize(("limit", "works", "ends_at"), [(1800, 2000, 3800), (1800, 0, 1800), (1900, 2000, 1900)])
 async def test_timeout_counts_from_the_last_progress_of_a_restore(
     coordinator, monkeypatch, data, limit, works, ends_at
 ):
