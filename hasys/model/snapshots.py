@@ -85,14 +85,15 @@ class MassChange:
     """The last snapshot before the change, if one is left."""
 
 
-def find_mass_change(history: Sequence[Snapshot], restored_at: float = 0.0) -> MassChange:
+def find_mass_change(history: Sequence[Snapshot], restored_at: float | None = None) -> MassChange:
     """Return the last mass change if it is recent, and its effect is still in the newest snapshot.
 
-    ``history`` has the snapshots of one owner. ``restored_at`` is the time of a restore that may have left none.
+    ``history`` has the snapshots of one owner. ``restored_at`` is the time of the last restore, or 0. Only if that is
+    unknown does a snapshot from before a restore count as one, because a cancelled restore leaves it too.
     """
     regular = sorted((item for item in history if item.reason != UNDO), key=lambda item: item.time)
     newest = regular[-1].time if regular else 0.0
-    restores = [restored_at, *(item.time for item in history if item.reason == UNDO)]
+    restores = [item.time for item in history if item.reason == UNDO] if restored_at is None else [restored_at]
     last = next((item for item in reversed(regular) if item.mass_changes), None)
     if last is None or newest - last.time > MASS_CHANGE_SECONDS or any(last.time < at < newest for at in restores):
         return MassChange()

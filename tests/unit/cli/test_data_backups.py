@@ -46,6 +46,8 @@ def build_history(marks: str) -> tuple[list[Snapshot], pb.Group]:
         time, reason, is_change = day * 86400, UNDO if mark == "u" else "", mark == "!"
         snapshots.append(Snapshot(str(day), time, reason=reason, mass_changes=("/srv",) * is_change))
         group.status.backup.backups.add(id=str(day), time={"seconds": time}, reason=reason, mass_change=is_change)
+        if reason == UNDO:
+            group.status.restore.undo_time.seconds = time
     return snapshots, group
 
 
@@ -70,6 +72,12 @@ def test_a_mass_change_is_a_problem_until_a_restore(phase: str, to_day: int, on_
     view = api.GroupBackupView(status=group.status.backup, recent_changes=list_recent_changes(group))
     problems = "\n".join(list_backup_problems(view, lambda _: "09:00"))
     assert has_message(problems, "backup_summary.mass_change") == is_problem
+
+
+def test_a_cancelled_restore_ends_no_mass_change() -> None:
+    _, group = build_history(".!u.")
+    group.status.restore.ClearField("undo_time")
+    assert list_recent_changes(group) == ["1"]
 
 
 def test_the_mass_change_of_a_lost_cluster_is_history() -> None:
