@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 from playwright.sync_api import expect
 
 from hasys.config.node_yaml_parser import load
-from hasys.lab.shell import until
+from hasys.lab.shell import in_netns, until
 from tests.e2e.browser.backups import BackupsPage
 from tests.e2e.browser.page_texts import button
-from tests.e2e.browser.recovery import TASK_TIMEOUT_MS
+from tests.e2e.browser.recovery import TASK_TIMEOUT_MS, authorize
+from tests.e2e.browser.rights import PASSWORD
 from tests.e2e.browser.user import StartUser, User, start_user
+from tests.support.backups import repositories
 from tests.support.backups.lab import set_up_backups
+from tests.support.backups.servers import sftp_server
 from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -90,6 +94,37 @@ def test_backups_are_set_up_with_approvals_and_leave_no_passphrase(shop: Cluster
     stored = [file for file in (*tasks.rglob("*"), *user.manager.home.rglob("*"), user.manager.log) if file.is_file()]
     assert not [file for file in stored if PASSPHRASE.encode() in file.read_bytes()]
     assert PASSPHRASE[:5] not in ui.page.content() + ui.page.evaluate("JSON.stringify([localStorage, sessionStorage])")
+    assert ui.faults == []
+
+
+@pytest.mark.deep
+def test_the_key_of_an_sftp_server_is_confirmed_before_its_first_use(shop: Cluster, start_user: StartUser) -> None:
+    ui, client, root = open_group(start_user(shop, "admin", "ko")), shop.lab.client, shop.lab.record.data / "sftp"
+    root.mkdir()
+    with ExitStack() as stack:
+        location, keys = in_netns(client.netns, lambda: stack.enter_context(sftp_server(root, client.address())))
+        fingerprint = subprocess.check_output(["ssh-keygen", "-lf", root / "host.pub"], text=True).split()[1]
+        statement, group_url = ui.input("data.trustHostKey", fingerprint=fingerprint), ui.page.url
+
+        ui.open_repository(location, repositories.PASSPHRASE)
+        authorize(ui.page, "ko", statement, PASSWORD)
+        expect(button(ui.form, "ko", "data.listBackups")).to_be_disabled()
+        statement.check()
+        ui.inspect("sftp-repository")
+        ui.input("data.sshKey").fill(keys["ssh-key"])
+        ui.click("data.listBackups")
+        ui.wait_for(ui.main.get_by_text(ui.text("data.emptyRepository")))
+
+        ui.page.goto(group_url)
+        ui.plan_setup(location, repositories.PASSPHRASE)
+        expect(ui.form.get_by_role("status")).to_contain_text(fingerprint)
+        expect(button(ui.form, "ko", "data.setUp")).to_be_disabled()
+        statement.check()
+        ui.inspect("sftp-setup")
+        refusal = ui.submit("data.setUp", state="Failed")
+        (root / "client.pub").write_text(next(line for line in refusal.splitlines() if "ssh-ed25519" in line))
+        ui.submit("data.setUp")
+        expect(ui.main.get_by_role("table").get_by_role("row")).to_have_count(2)
     assert ui.faults == []
 
 

@@ -23,21 +23,22 @@ Access = tuple[str, dict[str, str]]
 
 
 @contextmanager
-def sftp_server(root: Path) -> Iterator[Access]:
+def sftp_server(root: Path, address: str = "127.0.0.1") -> Iterator[Access]:
+    """In the network namespace of a lab machine, ``address`` can be that machine's."""
     port = free_port()
     for name in ("host", "client"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", root / name], check=True)
     (root / "sshd_config").write_text(
-        f"ListenAddress 127.0.0.1:{port}\nHostKey {root}/host\nAuthorizedKeysFile {root}/client.pub\nStrictModes no\n"
+        f"ListenAddress {address}:{port}\nHostKey {root}/host\nAuthorizedKeysFile {root}/client.pub\nStrictModes no\n"
         "PidFile none\nAuthenticationMethods publickey\nSubsystem sftp internal-sftp\nForceCommand internal-sftp\n"
     )
     os.makedirs("/run/sshd", 0o755, exist_ok=True)
     files = {
         "ssh-key": (root / "client").read_text(),
-        "known-hosts": f"[127.0.0.1]:{port} {(root / 'host.pub').read_text()}",
+        "known-hosts": f"[{address}]:{port} {(root / 'host.pub').read_text()}",
     }
-    with _serve(root, port, "/usr/sbin/sshd", "-De", "-f", f"{root}/sshd_config"):
-        yield f"sftp://root@127.0.0.1:{port}/{create_repository(root / 'served')}", files
+    with _serve(root, port, "/usr/sbin/sshd", "-De", "-f", f"{root}/sshd_config", address=address):
+        yield f"sftp://root@{address}:{port}/{create_repository(root / 'served')}", files
 
 
 @contextmanager
@@ -69,13 +70,15 @@ def s3_server(root: Path) -> Iterator[Access]:
 
 
 @contextmanager
-def _serve(home: Path, port: int, program: str, *arguments: str, **environment: str) -> Iterator[None]:
+def _serve(
+    home: Path, port: int, program: str, *arguments: str, address: str = "127.0.0.1", **environment: str
+) -> Iterator[None]:
     if (path := shutil.which(program)) is None:
         pytest.skip(f"needs {program}")
 
     def is_listening() -> bool:
         with socket.socket() as probe:
-            return not probe.connect_ex(("127.0.0.1", port))
+            return not probe.connect_ex((address, port))
 
     with subprocess.Popen([path, *arguments], env={"HOME": str(home), **environment}) as server:
         try:
