@@ -319,7 +319,12 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
             builder.finish_operation(op, True, msg("placement.stop_extended", "the timed stop was extended"))
             return ""
     if assignment.stopped:
+        if group.record.starts_at and not op.until:  # The operator's stop outlasts that of an interrupted command.
+            builder.set_group_record(op.group, replace(group.record, starts_at=0))
         builder.start_operation(op, assignment.epoch)
+        return ""
+    if op.is_renewal:
+        builder.finish_operation(op, True, msg("placement.stop_expired", "the timed stop has expired"))
         return ""
     if op.actor == f"agent/{op.node}" and op.node != (group.quorum_override_holder or assignment.node):
         return msg("placement.stop_outdated", "{node} no longer holds {group}", node=op.node, group=op.group)

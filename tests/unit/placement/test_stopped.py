@@ -94,7 +94,7 @@ def test_start_without_eligible_node_fails_with_reason_and_stays_stopped() -> No
 
 @pytest.mark.parametrize(
     ("starts_at", "actor", "until", "expected"),
-    [(900, "kim", 960, 960), (900, "kim", 800, 900), (900, "lee", 960, 900), (0, "kim", 960, 0)],
+    [(900, "kim", 960, 960), (900, "kim", 800, 900), (900, "lee", 960, 900), (0, "kim", 960, 0), (900, "lee", 0, 0)],
 )
 def test_only_its_repetition_extends_a_timed_stop(starts_at: int, actor: str, until: int, expected: int) -> None:
     stopped = with_changes(WEB, record=replace(STOPPED, starts_at=starts_at))
@@ -109,3 +109,9 @@ def test_repeated_timed_stop_waits_for_the_group_unless_it_is_a_renewal(is_renew
     decision = decide_operation(OperationType.STOP, stopping, until=960, is_renewal=is_renewal)
     assert decision.groups["web"].starts_at == 960
     assert decision.operations["op"].is_running != is_renewal
+
+
+def test_late_renewal_does_not_stop_a_group_that_has_started() -> None:
+    decision = decide_operation(OperationType.STOP, WEB, until=960, is_renewal=True)
+    assert not decision.groups.get("web", WEB.record).assignment.stopped
+    assert not decision.operations["op"].is_running
