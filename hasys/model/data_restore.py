@@ -18,6 +18,8 @@ CHANGING = "Changing"
 INSTALLING = "Installing"
 """The files are restored, and the group's PostgreSQL database has yet to start with its restored data."""
 DONE, ABANDONED = "Done", "Abandoned"
+ACCEPTED = "Accepted"
+"""An administrator has given up an unfinished restore, and wants the service to start on the data as it is."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,17 +64,50 @@ class Marker:
     """The checksums of the paths whose files may be mixed. The paths might not fit into an extended attribute."""
     owner: str = ""
     """Identifies the group, because the marker can outlive it or be copied with the files."""
-    database_timeline: int = 0
-    """The timeline of the database before the restore."""
 
     @property
     def is_unfinished(self) -> bool:
         """Whether the service must not start. That includes the phases of later versions."""
-        return self.phase not in (BEGUN, DONE, ABANDONED)
+        return self.phase not in (BEGUN, DONE, ABANDONED, ACCEPTED)
 
     @property
     def has_changed_files(self) -> bool:
-        return self.phase not in (BEGUN, ABANDONED)
+        return self.phase not in (BEGUN, ABANDONED, ACCEPTED)
+
+
+@dataclass(frozen=True, slots=True)
+class Stamp:
+    """What the root of each directory keeps after a restore, because the rest of it reaches a node by other ways."""
+
+    restore: str = ""
+    """The ID of the last restore that has replaced the files."""
+    scope: str = ""
+    """Identifies the database and the directories that were last restored together."""
+    timeline: int = 0
+    """The highest timeline that had been allocated before that. The restored database continues on a higher one."""
+    needs_database: bool = False
+    """False once an administrator has restored the database alone, or has accepted it as it is."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseStamp:
+    """The counterpart of :class:`Stamp` in PostgreSQL's data directory."""
+
+    restore: str = ""
+    scope: str = ""
+    timeline: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SoftwareRequest:
+    """The settings and programs that one node restores together with the data."""
+
+    restore: str
+    backup: str
+    skipped: tuple[str, ...] = ()
+    config_files: tuple[str, ...] = ()
+    until: float = 0.0
+    """The time on the node's clock after which a change is no longer the damage that the restore undoes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +161,27 @@ def describe_way_out(group: str, problem: object) -> str:
     )
 
 
+def software_pending_message(group: str, node: str, error: object) -> str:
+    return msg(
+        "software_restore.pending",
+        "{node} has not restored its settings and programs yet: {error}; it keeps trying, and does not start {group} "
+        "on the restored data before that",
+        group=group,
+        node=node,
+        error=error,
+    )
+
+
+def partly_restored_message(group: str) -> str:
+    """Return why the group's data must stay under the control of hasys."""
+    return msg(
+        "data_restore.partly_restored",
+        "a restore of {group} is unfinished; let it finish (see 'hasys status {group}'), or keep the partly restored "
+        "data with 'hasys data restore {group} --cancel --accept-loss'",
+        group=group,
+    )
+
+
 def describe_activity(phase: str, percent: int) -> str:
     """Describe the phase Fetching, Keeping or Replacing of a ``RestoreStatus``."""
     if phase == "Fetching":
@@ -144,7 +200,8 @@ def too_late_error(group: str) -> Refused:
         msg(
             "data_restore.too_late",
             "the restore of {group} has begun; let the group start, which finishes it, and then run "
-            "'hasys data restore {group} --undo'",
+            "'hasys data restore {group} --undo'; if no backup is left, '--cancel --accept-loss' starts it on partly "
+            "restored data",
             group=group,
         )
     )

@@ -1,4 +1,4 @@
-"""The marker of a restore on the root of a mounted directory.
+"""The marker and the stamp of a restore on the root of a mounted directory.
 
 An extended attribute changes atomically, no exclusion matches it, and only root can set one that is ``trusted``.
 """
@@ -9,9 +9,11 @@ import errno
 import os
 
 from hasys.directories.paths import RESTORE_MARKER
-from hasys.model.data_restore import CHANGING, Marker, Source
+from hasys.model.data_restore import CHANGING, Marker, Source, Stamp
 from hasys.restore.objects import opened
 from hasys.util import dataclass_json
+
+_STAMP = "trusted.hasys_restored"
 
 
 def read_marker(path: str) -> Marker | None:
@@ -34,4 +36,24 @@ def write_marker(path: str, marker: Marker | None) -> None:
             os.removexattr(root, RESTORE_MARKER)
         else:
             os.setxattr(root, RESTORE_MARKER, dataclass_json.encode(marker))
+        os.fsync(root)
+
+
+def read_stamp(path: str) -> Stamp:
+    """Return the stamp, which is empty if the directory was never restored. Raises ``OSError``."""
+    try:
+        stamp: Stamp = dataclass_json.decode(Stamp, os.getxattr(path, _STAMP))
+    except dataclass_json.DecodeError:
+        return Stamp()
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
+        return Stamp()
+    return stamp
+
+
+def write_stamp(path: str, stamp: Stamp) -> None:
+    """Set the stamp durably on all in-sync replicas. Raises ``OSError``."""
+    with opened(None, path) as root:
+        os.setxattr(root, _STAMP, dataclass_json.encode(stamp))
         os.fsync(root)

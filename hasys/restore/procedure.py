@@ -11,7 +11,7 @@ from typing import Protocol
 from zlib import crc32
 
 from hasys.model.coded_messages import msg
-from hasys.model.data_restore import ABANDONED, BEGUN, CHANGING, DONE, INSTALLING, Marker, Source
+from hasys.model.data_restore import ABANDONED, ACCEPTED, BEGUN, CHANGING, DONE, INSTALLING, Marker, Source
 from hasys.model.errors import HasysError, Refused
 
 
@@ -29,7 +29,7 @@ class Steps(Protocol):
     async def keep_previous(self, marker: Marker) -> Source: ...
 
     async def replace_files(self, *, is_repeated: bool) -> None:
-        """Replace the files. In a repetition, even a file that looks finished may not be durable."""
+        """Replace the files and the software. In a repetition, even a file that looks finished may not be durable."""
 
     async def wait_for_database(self, marker: Marker) -> None: ...
 
@@ -46,9 +46,11 @@ def choose_marker(found: Sequence[Marker | None], armed: Marker | None, owner: s
     newest = max(filter(None, found), key=lambda marker: marker.sequence, default=None)
     if newest is None:
         return armed
+    if armed is not None and armed.phase == ACCEPTED:
+        return replace(armed, sequence=newest.sequence)
     is_own = newest.owner in ("", owner)
     changed = () if newest.phase in (DONE, ABANDONED) else newest.changed
-    if armed is not None and armed.id != newest.id:
+    if armed is not None and (armed.id != newest.id or newest.phase == ABANDONED):
         if is_own and newest.is_unfinished:  # An undo must not return to the mixed files.
             armed = replace(armed, phase=CHANGING, previous=newest.previous)
         return replace(armed, sequence=newest.sequence, changed=changed)

@@ -60,7 +60,7 @@ LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == prepara
 LATER_STEPS |= {
     getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")
 }
-LATER_STEPS |= {kit_steps.repair, kit_steps.read_config_file, kit_steps.install_setup}
+LATER_STEPS |= {kit_steps.repair, kit_steps.restore_config_files, kit_steps.install_setup}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"
 PEER = {"name": "", "state": "Connected", "role": "Secondary", "disk": "UpToDate", "behind": 0, "left": None}

@@ -33,6 +33,7 @@ ALLOWED_READERS = {
     "reconciler/backups/host.py": "the time of a snapshot",
     "reconciler/backups/schedule.py": "the age of snapshots, which outlive every monotonic clock",
     "reconciler/backups/service.py": "the age of an unused cache",
+    "reconciler/restores/software.py": "comparison with file ctimes, which the kernel takes from the same clock",
     "resources/postgresql/backup/primary.py": "the schedule of backups, which has a time of day",
     "cli/output/backup_lists.py": "display of whether a backup is overdue",
     "util/backup_secrets.py": "the name of a secret set",

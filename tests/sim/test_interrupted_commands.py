@@ -33,6 +33,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.workflows.membership.members import evacuate_and_remove
 from hasys.workflows.protection.group_change.layout import Layout, layout_of
 from hasys.workflows.protection.jobs import hold_jobs
+from hasys.workflows.timed_stops import STOP_SECONDS
 from hasys.workflows.tracking import Superseded, track_command
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
 from tests.support.messages import has_message, pattern
@@ -272,7 +273,8 @@ def check_restores(cluster: SimulatedCluster, scenario: Scenario, *, is_complete
         count = sum(len(node.installed) for node in nodes) - scenario.setup.count(RESTORE)
         assert is_complete <= count <= 1
         assert cluster.nodes.restores == (count if DATABASE in scenario.setup else 0)
-        assert not (count and any(node.has_changed_programs for node in nodes))
+        installed = [marker for node in nodes for marker in node.installed]
+        assert not any(node.keeps_changed_programs(marker) for node in nodes for marker in installed)
 
 
 def unfinished_commands(cluster: SimulatedCluster) -> list[dict[str, Any]]:
@@ -362,6 +364,20 @@ def test_second_interrupted_installation_is_undone_to_the_state_before_the_first
             assert interrupt(cluster, scenario.command, "SIGKILL", 2).exit_status == "died"
         cluster.must_run("unprotect", "db", "--yes")  # It waits until the leader has noticed the kill.
         assert is_served(cluster)
+
+
+@pytest.mark.parametrize("name", ["data restore", "data restore: database"])
+def test_group_starts_by_itself_after_its_restore_was_killed(name: str) -> None:
+    scenario = SCENARIOS[name]
+    with prepared(scenario) as cluster:
+        steps = cluster.run(*shlex.split(scenario.command)).steps
+    stop = next(number for number, step in enumerate(steps, 1) if "type: Stop" in str(step))
+    for step in range(stop, stop + 3):
+        with prepared(scenario) as cluster:
+            interrupt(cluster, scenario.command, "SIGKILL", step)
+            cluster.sleep(STOP_SECONDS + 5)
+            assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
+            check_restores(cluster, scenario, is_complete=False)
 
 
 def test_restore_is_no_longer_advised_once_the_group_has_run_again() -> None:

@@ -47,9 +47,17 @@ class Damage:
 
 
 def find_damage(
-    blueprint: Blueprint, index: KitIndex, files: Files, installed: Inventory, shared: Collection[str] = ()
+    blueprint: Blueprint,
+    index: KitIndex,
+    files: Files,
+    installed: Inventory,
+    shared: Collection[str] = (),
+    until: float = 0.0,
 ) -> Damage:
-    """Compare this node with a kit. ``shared`` has the files that other groups use too."""
+    """Compare this node with a kit. ``shared`` has the files that other groups use too.
+
+    With ``until``, files that were written after that time are later work, and stay.
+    """
     saved = {package.name: package.version for package in blueprint.software.packages}
     present = {name: installed.packages[name] for name in saved if name in installed.packages}
     other_versions = {name for name in saved if name not in present or present[name].version != saved[name]}
@@ -62,6 +70,8 @@ def find_damage(
         if entry is not None and entry.type == DIRECTORY and not os.path.lexists(path):
             return is_changed_after(path, index.time)
         if entry is not None and entry.type == FILE and not entry.content:  # A log.
+            return False
+        if until and os.path.lexists(path) and is_changed_after(path, until):
             return False
         real = os.path.realpath(path)
         facts = {} if files.is_off_limits(real) else files.describe(real).fact

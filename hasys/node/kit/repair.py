@@ -53,7 +53,13 @@ class Copies(Reader):
 
 
 async def repair(
-    config: NodeConfig, group: pb.Group, objects: Sequence[pb.Object], kit: Kit, skipped: Sequence[str], dry_run: bool
+    config: NodeConfig,
+    group: pb.Group,
+    objects: Sequence[pb.Object],
+    kit: Kit,
+    skipped: Sequence[str],
+    dry_run: bool,
+    until: float = 0.0,
 ) -> RepairReport:
     """Compare this node with a kit, and undo the changes. ``objects`` are those of all groups."""
     name, managed = group.metadata.name, list_replicated_paths(objects)
@@ -61,7 +67,7 @@ async def repair(
     local = (*skipped, *map(os.path.realpath, skipped), *group.spec.local_paths, *list_unreplicated(group))
     excluded = (*managed, *blueprint.managed_paths, *blueprint.needs.skipped, *local, *list_own_paths(config))
     files = Files(open_examiner(config, managed), excluded)
-    damage = find_damage(blueprint, kit.index, files, read_inventory(), set(_list_shared(config, name, objects)))
+    damage = find_damage(blueprint, kit.index, files, read_inventory(), set(_list_shared(config, name, objects)), until)
     saved = layouts.files(kit.objects)
     edited = {
         ref.name: spec.path
@@ -73,8 +79,9 @@ async def repair(
     steps, entry = list(damage.describe()), ""
     if others := [*edited.values(), *(job.name for job in jobs)]:
         steps.append(msg("preparation.restore", "restore {names}", names=list_names(others)))
+    copies = await _fetch(kit, damage, files) if steps else {}  # A dry run finds a damaged kit before any downtime.
     if steps and not dry_run:
-        entry = await _replace_files(config, name, kit, damage, files, others)
+        entry = await _replace_files(config, name, copies, others)
         if jobs:
             with open_job_files(config, name) as job_files:
                 install_definitions(job_files, [*export_definitions(job_files), *jobs])
@@ -97,16 +104,19 @@ def _find_lost_jobs(config: NodeConfig, group: str, own: layouts.Layout, kit: Ki
     return [definition for definition in kit.index.groups[group].jobs if definition.name in lost]
 
 
-async def _replace_files(
-    config: NodeConfig, group: str, kit: Kit, damage: Damage, files: Files, others: Sequence[str]
-) -> str:
-    """Nothing is changed before everything has been downloaded, and the present files are in the quarantine."""
+async def _fetch(kit: Kit, damage: Damage, files: Files) -> dict[Path, FilePlan]:
+    """Return the changes by the directory that has their files, if there is room for them."""
     names = [layout.FILES, *(f"{layout.PACKAGES}/{archive_name(package)}" for package in damage.packaged)]
     await kit.fetch(names, kit.index.size_bytes + sum(package.size for package in damage.packaged))
     copies = dict(_unpack(kit, package, paths, files) for package, paths in damage.packaged.items())
     copies[kit.directory / layout.FILES] = damage.files
     if obstacle := next((line for plan in copies.values() for line in check_space(plan, 0)), ""):
         raise Refused(obstacle)
+    return copies
+
+
+async def _replace_files(config: NodeConfig, group: str, copies: dict[Path, FilePlan], others: Sequence[str]) -> str:
+    """Nothing is changed before the present files are in the quarantine."""
     replaced = (path for plan in copies.values() for path in (*plan.replaced, *plan.removed))
     entry = keep_previous(config, group, dict.fromkeys((*replaced, *filter(os.path.isabs, others))))
     for root, plan in copies.items():

@@ -16,28 +16,38 @@ from hasys.node.kit.layout import KitIndex
 from hasys.node.kit.relations import select_group
 from hasys.node.kit.repair import repair as repair_node
 from hasys.node.kit.stored_objects import read_state, select_grouped
-from hasys.node.preparation.channel import open_channel
+from hasys.node.preparation.channel import connect, open_channel
 from hasys.util import dataclass_json, grpc_event_loop
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.group_change import layout as layouts
 
 
-def repair(config: NodeConfig, group: str, snapshot: str, skipped: list[str], dry_run: bool) -> RepairReport:
+def repair(
+    config: NodeConfig, group: str, snapshot: str, skipped: list[str], dry_run: bool, until: float = 0.0
+) -> RepairReport:
     async def run() -> RepairReport:
         async with _open(config, group, snapshot) as (stored, objects, kit):
             if kit is None or group not in kit.index.groups:
                 warning = msg("kit.absent", "this backup has only the data, so settings and programs stay as they are")
                 return RepairReport(warnings=(warning,))
-            return await repair_node(config, stored, objects, kit, skipped, dry_run)
+            return await repair_node(config, stored, objects, kit, skipped, dry_run, until)
 
     return grpc_event_loop.run(run())
 
 
-def read_config_file(config: NodeConfig, group: str, snapshot: str, name: str) -> str:
-    async def run() -> str:
-        async with _open(config, group, snapshot) as (_, _, kit):
-            own = select_group(kit.objects, group) if kit else {}
-            return layouts.encode({ref: own[ref] for ref in layouts.files(own) if ref.name == name})
+def restore_config_files(config: NodeConfig, group: str, snapshot: str, names: list[str], epoch: int) -> dict[str, int]:
+    async def run() -> dict[str, int]:
+        async with _open(config, group, snapshot) as (_, _, kit), connect(config) as cluster:
+            saved = layouts.files(kit.objects) if kit else {}
+            for ref, obj in layouts.layout_of((await cluster.list("ConfigFile", group)).objects).items():
+                if ref.name in names and ref in saved and saved[ref].content != obj.config_file.spec.content:
+                    request = api.SaveFileRequest(node=config.name, group=group, name=ref.name, epoch=epoch)
+                    request.generation = obj.config_file.metadata.generation
+                    request.content, request.encoding = saved[ref].content, saved[ref].encoding
+                    await cluster.save_file(request)
+            stored = (obj.config_file.metadata for obj in (await cluster.list("ConfigFile", group)).objects)
+            return {item.name: item.generation for item in stored}
 
     return grpc_event_loop.run(run())
 

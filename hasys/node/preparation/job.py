@@ -59,7 +59,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             preparation_steps.start.handled_by(start),
             preparation_steps.watch.handled_by(partial(_watch, config)),
             kit_steps.repair.handled_by(from_kit("repair")),
-            kit_steps.read_config_file.handled_by(from_kit("read_config_file")),
+            kit_steps.restore_config_files.handled_by(from_kit("restore_config_files")),
             kit_steps.install_setup.handled_by(from_kit("install_setup")),
         )
     )

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 import anyio
 from anyio import to_thread
@@ -12,7 +12,7 @@ from anyio import to_thread
 from hasys.api.schema.kinds import Ref
 from hasys.backup.repository import Repository, open_repository
 from hasys.directories.control_protocol import Directory
-from hasys.model.data_restore import ABANDONED, BEGUN, DONE, Marker, Source, no_backups_error
+from hasys.model.data_restore import BEGUN, Marker, Source, no_backups_error
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.restores.copies import Copies
@@ -30,6 +30,8 @@ log = logging.getLogger(__name__)
 STATE_DIR = "restores"
 LAST, ARMED = "last", "armed"
 """The names of the records of the last restore, and of one that waits for the restore of its database."""
+_Result = TypeVar("_Result")
+_Arguments = TypeVarTuple("_Arguments")
 
 
 class RestoreContext:
@@ -77,14 +79,15 @@ class RestoreContext:
         self.job = Job(self.agent.tasks, lambda: self.copies().call(Workspace.discard))
         return self.job
 
-    async def read(self, name: str) -> Marker | None:
-        return await to_thread.run_sync(
-            read_record, self._state_dir, self._qualify(name), Marker, abandon_on_cancel=True, limiter=self.threads
-        )
+    async def in_thread(self, function: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+        return await to_thread.run_sync(function, *arguments, abandon_on_cancel=True, limiter=self.threads)
 
-    async def write(self, name: str, marker: Marker | None) -> None:
+    async def read(self, name: str, kind: type[_Result]) -> _Result | None:
+        return await self.in_thread(lambda: read_record(self._state_dir, self._qualify(name), kind))
+
+    async def write(self, name: str, record: object) -> None:
         """Store or remove a record. Raises ``OSError``."""
-        await to_thread.run_sync(write_record, self._state_dir, self._qualify(name), marker, limiter=self.threads)
+        await to_thread.run_sync(write_record, self._state_dir, self._qualify(name), record, limiter=self.threads)
 
     async def list_kept(self) -> tuple[str, ...]:
         return await to_thread.run_sync(list_kept, self._state_dir, self.agent.quarantine, abandon_on_cancel=True)
@@ -115,7 +118,7 @@ class RestoreContext:
             status.backup = "" if source.copy else source.backup
             status.time.FromSeconds(int(source.until or source.time))
         if marker is not None:
-            status.unfinished = marker.phase not in (DONE, ABANDONED)
+            status.unfinished = marker.phase == BEGUN or marker.is_unfinished
             if marker.phase == BEGUN:
                 status.ClearField("undo_time")
             if marker.previous.time and marker.has_changed_files:

@@ -5,27 +5,27 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 import anyio
-from anyio import to_thread
 
 from hasys.api.schema.config_file_start_order import predecessors
 from hasys.api.schema.group_backups import owner_of
 from hasys.directories.control_protocol import Directory
 from hasys.directories.fuse import mount
-from hasys.directories.paths import RESTORE_MARKER
-from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import (
     ABANDONED,
+    ACCEPTED,
     BEGUN,
+    CHANGING,
     DONE,
     Marker,
     Source,
+    Stamp,
     describe_activity,
     describe_way_out,
     interrupted_message,
@@ -34,8 +34,10 @@ from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS
 from hasys.reconciler.restores.context import ARMED, LAST, RestoreContext
 from hasys.reconciler.restores.job import Job
+from hasys.reconciler.restores.software import Software
+from hasys.reconciler.restores.stamps import Stamps
 from hasys.resources.driver import State
-from hasys.restore.marker import read_marker, write_marker
+from hasys.restore.marker import read_marker, read_stamp, write_marker
 from hasys.restore.procedure import ForeignMarker, carry_out, choose_marker
 from hasys.restore.records import Copy
 from hasys.restore.workspace import Workspace
@@ -54,7 +56,7 @@ class Gate:
     """Implements :class:`hasys.resources.replicated_directory.driver.RestoreGate` for all directories of one group."""
 
     def __init__(self, context: RestoreContext) -> None:
-        self._context = context
+        self._context, self.software = context, Software(context)
         self._armed: Marker | None = None
         self._armed_epoch = 0
         self._job: Job[None] | None = None
@@ -72,10 +74,7 @@ class Gate:
         valid for exactly as long as the committed restore of that database, which survives a reboot.
         """
         if marker is not None:
-            database = _find_database(self._context, marker)
-            marker = replace(
-                marker, owner=owner_of(self._context.group), database_timeline=database.record.line if database else 0
-            )
+            marker = replace(marker, owner=owner_of(self._context.group))
         has_database = marker is not None and bool(marker.database)
         await self._context.write(ARMED, marker if has_database else None)
         self._armed, self._armed_epoch = None if has_database else marker, self._context.group.status.assignment.epoch
@@ -103,13 +102,13 @@ class Gate:
             self._job = Job(self._context.agent.tasks, partial(self._check, directories, epoch))
         job, report_at = self._job, anyio.current_time()
         while not await job.wait(POLL_SECONDS):
-            if (installation := self._installation) is None:
+            if (installation := self._installation) is None and not self.software.is_busy:
                 continue
-            if installation.awaits_database:
+            if installation is not None and installation.awaits_database:
                 on_files_ready()
             elif anyio.current_time() >= report_at:  # Each of the processes ends by itself if it makes no progress.
                 report_at = anyio.current_time() + PROGRESS_SECONDS
-                on_progress(installation.report_progress())
+                on_progress(installation.report_progress() if installation else describe_activity("Replacing", 99))
         job.result()
 
     async def interrupt(self) -> None:
@@ -118,41 +117,69 @@ class Gate:
 
     async def _check(self, directories: Sequence[Directory], epoch: int) -> None:
         context, paths = self._context, [directory.path for directory in directories]
-        found = await to_thread.run_sync(_read_markers, paths, abandon_on_cancel=True, limiter=context.threads)
+        found, found_stamps = await context.in_thread(_read_roots, paths)
+        stamps = Stamps(context, paths, found_stamps)
         try:
             marker = choose_marker(found, await self._take_armed(epoch), owner_of(context.group))
         except ForeignMarker:
-            raise Refused(
+            self._refuse(
                 msg(
-                    "data_restore.foreign_marker",
+                    "data_restore.former_group",
                     "a former group did not finish restoring these files; run 'hasys data restore {group}', or if "
-                    "you have repaired them, delete the group, and on each node run: setfattr -x {attribute} {paths}",
+                    "you have repaired them, 'hasys data restore {group} --cancel --accept-loss'",
                     group=context.name,
-                    attribute=RESTORE_MARKER,
-                    paths=" ".join(shell_word(path) for path, item in zip(paths, found, strict=True) if item),
                 )
-            ) from None
+            )
         if marker is not None:
-            self._installation = installation = Installation(context, directories, marker)
+            restore_software = partial(self.software.restore, marker.id, epoch)
+            self._installation = installation = Installation(context, directories, marker, stamps, restore_software)
             if context.job is not None:
                 await context.job.cancel_and_wait()
             await installation.run()
             context.discard_in_background()
+        await self._check_stamps(stamps)
         self._installation = None
+
+    async def _check_stamps(self, stamps: Stamps) -> None:
+        """Make sure that this node has the database and the software of a restore that another node has finished."""
+        context = self._context
+        try:
+            await stamps.check()
+        except Refused as error:
+            self._refuse(str(error))
+        try:
+            if stamps.files.restore and await self.software.restore(stamps.files.restore):
+                context.report("Restored", marker=Marker("", "", Source(), phase=DONE))
+        except (HasysError, OSError) as error:
+            self._refuse(describe_way_out(context.name, error))
+
+    def _refuse(self, problem: str) -> NoReturn:
+        self._context.record_event("RestoreFailed", problem)
+        self._context.report("Failed", marker=Marker("", "", Source(), phase=CHANGING), problem=problem)
+        raise Refused(problem) from None
 
     async def _take_armed(self, epoch: int) -> Marker | None:
         armed, self._armed = self._armed, None
         if armed is not None and epoch <= self._armed_epoch + 1:
             return armed
         resources = self._context.agent.cache.resources(self._context.name).values()
-        stored = await self._context.read(ARMED) if any(isinstance(item, pb.PostgreSQL) for item in resources) else None
+        has_database = any(isinstance(item, pb.PostgreSQL) for item in resources)
+        stored = await self._context.read(ARMED, Marker) if has_database else None
         return stored if stored and await _is_database_committed(self._context, stored) else None
 
 
 class Installation:
     """One attempt of this node to finish a restore. Implements :class:`hasys.restore.procedure.Steps`."""
 
-    def __init__(self, context: RestoreContext, directories: Sequence[Directory], marker: Marker) -> None:
+    def __init__(
+        self,
+        context: RestoreContext,
+        directories: Sequence[Directory],
+        marker: Marker,
+        stamps: Stamps,
+        restore_software: Callable[[], Awaitable[object]],
+    ) -> None:
+        self._stamps, self._restore_software = stamps, restore_software
         self.marker, self.awaits_database = marker, False
         self._context, self._copies = context, context.copies(directories)
         self._copy = Copy(())
@@ -169,6 +196,8 @@ class Installation:
             raise Refused(problem) from None
         if self.marker.phase == ABANDONED:
             self._fail(self._problem or interrupted_message())
+        elif self.marker.phase == ACCEPTED:
+            context.report("Cancelled", marker=self.marker)
         else:
             context.report("Restored", self.marker.source, self.marker)
             context.record_event("DataRestored", self.marker.source.describe())
@@ -180,7 +209,7 @@ class Installation:
     def report_progress(self) -> str:
         """Report the status, and return it as a message for the directory."""
         percent = self._copies.percent
-        if self.marker.phase not in (DONE, ABANDONED):
+        if self.marker.phase not in (DONE, ABANDONED, ACCEPTED):
             self._context.report(self._activity, self.marker.source, self.marker, percent=percent)
         return describe_activity(self._activity, percent)
 
@@ -189,11 +218,15 @@ class Installation:
         self.report_progress()
 
     async def write_marker(self, path: str, marker: Marker | None) -> None:
-        await to_thread.run_sync(write_marker, path, marker, abandon_on_cancel=True, limiter=self._context.threads)
+        await self._context.in_thread(write_marker, path, marker)
 
     async def enter(self, marker: Marker) -> None:
         self.marker = marker
-        if marker.database:
+        if marker.phase == ACCEPTED:
+            await self._stamps.note_restore("")
+            await self._stamps.check(accepts=True)
+        # Until then, another node may abandon the restore while the database's stays committed here.
+        if marker.database and marker.phase != BEGUN:
             await self._context.write(ARMED, None)
         try:
             if marker.has_changed_files:
@@ -217,13 +250,16 @@ class Installation:
     async def replace_files(self, *, is_repeated: bool) -> None:
         self._begin("Replacing")
         await self._copies.call(Workspace.install, self._copy, is_repeated)
+        await self._restore_software()
+        await self._stamps.note_restore(self.marker.id)
 
     async def wait_for_database(self, marker: Marker) -> None:
         """Let the database start, provided that it has installed its restored data or will do so now."""
         agent, name = self._context.agent, self._context.name
         database = _find_database(self._context, marker)
-        is_installed = database is not None and database.record.line != marker.database_timeline
-        if not (is_installed or await _is_database_committed(self._context, marker)):
+        if database is not None and await _is_database_committed(self._context, marker):
+            await self._stamps.pair(database)
+        elif database is None or not await self._stamps.is_installed(database):
             raise _no_database_error(marker)
         self.awaits_database = True
         try:
@@ -236,27 +272,27 @@ class Installation:
 
     async def abandon(self, marker: Marker, error: HasysError) -> None:
         self._problem = str(error)
-        if database := _find_database(self._context, marker):
+        if marker.node == self._context.agent.node and (database := _find_database(self._context, marker)):
             await (await database.get_replica()).restorer.cancel()
 
 
-def _read_markers(paths: Sequence[str]) -> list[Marker | None]:
-    markers = [read_marker(path) for path in paths]
+def _read_roots(paths: Sequence[str]) -> tuple[list[Marker | None], list[Stamp]]:
+    found = [*map(read_marker, paths)], [*map(read_stamp, paths)]
     for path in paths:
         if path not in mount.mount_points(path):  # The empty view of a Standby has no marker.
             raise Refused(concat(path, ": ", msg("agent_directory.worker_exited", "the directory worker exited")))
-    return markers
+    return found
 
 
 def _find_database(context: RestoreContext, marker: Marker) -> ManagedReplica | None:
     resource = context.agent.cache.resources(context.name).get(marker.database)
-    if not isinstance(resource, pb.PostgreSQL) or marker.node != context.agent.node:
+    if not isinstance(resource, pb.PostgreSQL):
         return None
     return context.agent.services[DATABASE_REPLICAS].get_or_create_replica(resource)
 
 
 async def _is_database_committed(context: RestoreContext, marker: Marker) -> bool:
-    if (database := _find_database(context, marker)) is None:
+    if (database := _find_database(context, marker)) is None or marker.node != context.agent.node:
         return False
     target = await (await database.get_replica()).restorer.read_committed_target(database.record)
     return target is not None and target.time == marker.database_time

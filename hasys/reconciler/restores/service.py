@@ -17,12 +17,14 @@ from hasys.directories.fuse import mount
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import (
     ABANDONED,
+    ACCEPTED,
     WAIT_SECONDS,
     Marker,
     Outcome,
     Prepared,
     Progress,
     RestoredFiles,
+    SoftwareRequest,
     Source,
     interrupted_message,
     not_mounted_error,
@@ -72,6 +74,8 @@ class RestoreService:
             restore_steps.prepare: GroupRestores.prepare,
             restore_steps.back_up_present: GroupRestores.back_up_present,
             restore_steps.arm: GroupRestores.arm,
+            restore_steps.request_software: GroupRestores.request_software,
+            restore_steps.finish_software: GroupRestores.finish_software,
             restore_steps.restore_files: GroupRestores.restore_files,
             restore_steps.cancel: GroupRestores.cancel,
             restore_steps.read_outcome: GroupRestores.read_outcome,
@@ -95,6 +99,7 @@ class RestoreService:
             for name, restores in list(self._groups.items()):
                 if name in self._agent.cache.groups:
                     restores.clean_up()
+                    restores.catch_up()
                 elif self._agent.cache.synced:
                     del self._groups[name]
 
@@ -109,6 +114,7 @@ class GroupRestores:
         self._prepared: Source | None = None
         self._outdated: pb.RestoreStatus | None = None
         self._backup: Job[Source] | None = None
+        self._catch_up: Job[None] | None = None
 
     async def prepare(self, source: Source) -> Prepared | Progress:
         return await self._request(source, partial(self._prepare, source))
@@ -141,13 +147,24 @@ class GroupRestores:
         return job.result() if await job.wait(WAIT_SECONDS) else Progress(0)
 
     async def arm(self, marker: Marker) -> None:
-        if not marker.database:  # The commit of a database's restore has the same check.
-            await self._require_stopped()
-        if self._prepared != marker.source:
+        await self._require_stopped()
+        if marker.phase == ACCEPTED:  # A group that cannot even mount its files can then be deleted.
+            self._context.report("Cancelled", marker=marker)
+        elif self._prepared != marker.source:
             raise Refused(
                 msg("postgresql_restore.not_prepared", "the recovered data was discarded; repeat the restore")
             )
         await self.gate.arm(marker)
+
+    async def request_software(self, request: SoftwareRequest) -> None:
+        await self.gate.software.add(request)
+
+    async def finish_software(self, restore_id: str) -> str:
+        return await self.gate.software.finish(restore_id)
+
+    def catch_up(self) -> None:
+        if self.gate.software.may_have_requests and not (self._catch_up and self._catch_up.is_running):
+            self._catch_up = Job(self._context.agent.tasks, self.gate.software.catch_up)
 
     async def _require_stopped(self) -> None:
         name = self._context.name
@@ -189,7 +206,7 @@ class GroupRestores:
         return is_pending or was_working
 
     async def read_outcome(self) -> Outcome:
-        return Outcome(await self._context.read(LAST), self._context.problem, await self._context.list_kept())
+        return Outcome(await self._context.read(LAST, Marker), self._context.problem, await self._context.list_kept())
 
     async def _request(self, key: object, work: Callable[[], Awaitable[_Result]]) -> _Result | Progress:
         """Start the work unless an earlier request with the same key has, and wait a while for its result."""

@@ -63,7 +63,7 @@ class Restore:
         if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
             await self._check_still_complete(cluster, prepared, await self.prepare(cluster))
         async with track_command(cluster, self.group, _REASON, self._format_command_line()) as tracked:
-            return await self._replace_data(cluster, prepared, tracked)
+            return await self.replace_data(cluster, prepared, tracked)
 
     def _format_command_line(self) -> str:
         """Return the command that repeats this restore. A relative time has become absolute in it."""
@@ -74,18 +74,22 @@ class Restore:
         database = f"{self.group}/{self.database.resource.metadata.name}"
         return shlex.join(["hasys", "postgresql", "restore", database, *options, f"--on={self.node}"])
 
-    async def _replace_data(self, cluster: Client, prepared: RecoveryResult, tracked: TrackedCommand) -> RecoveryResult:
+    async def replace_data(
+        self, cluster: Client, prepared: RecoveryResult, tracked: TrackedCommand, stopped_on: str | None = None
+    ) -> RecoveryResult:
+        """Do the work of :meth:`install`. A caller that has stopped the group passes its last node, or ""."""
         before = await self._reload(cluster)
         if prepared.is_copy:
             await make_read_only(cluster, before)
-        await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
+        if stopped_on is None:
+            await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
         previous = (await self._reload(cluster)).record
         try:
             result = await self._request(cluster, postgresql_steps.restore_commit(*self.database.key, self.target))
             await self._check_still_complete(cluster, prepared, result)
         except Refused as error:
             await tracked.update(remedy=f"hasys start {self.group}")
-            if before.group.status.assignment.node:
+            if stopped_on or before.group.status.assignment.node:
                 await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Start))
             raise _not_replaced_error(error) from None
         stopped = await self._reload(cluster)

@@ -5,16 +5,18 @@ from __future__ import annotations
 import math
 import shlex
 from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
+from hasys.api.schema.config_file_start_order import predecessors
 from hasys.api.schema.node_steps import restore_steps
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model import cluster_level
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.data_restore import (
+    ACCEPTED,
     Marker,
     Prepared,
     Progress,
@@ -37,7 +39,8 @@ from hasys.workflows.postgresql.restore import OPERATION_TIMEOUT_SECONDS, POLL_S
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.resource_progress import watching_progress
 from hasys.workflows.restores.planning import COMMAND, Plan, Subject, load_subject, plan_restore, read_snapshots
-from hasys.workflows.restores.software import SoftwarePlan, restore_software
+from hasys.workflows.restores.software import SoftwarePlan, finish_software, request_software
+from hasys.workflows.timed_stops import renewing_stop, timed_stop
 from hasys.workflows.tracking import dismiss, track_command
 
 if TYPE_CHECKING:
@@ -59,15 +62,20 @@ class GroupRestore:
     ) -> None:
         self._software = software or SoftwarePlan(plan.subject.name, plan.source.backup)
         self._plan, self._group, self._on_progress = plan, plan.subject.name, on_progress
-        self._needs_exact_backup = self._has_older_programs = False
+        self._needs_exact_backup = False
         self._previous = Source()
         self._recovery: RecoveryResult | None = None
 
     async def prepare(self, cluster: Client, *, backs_up: bool = True) -> None:
         """Do everything that can fail because of the repository, while the service still runs."""
+        _check_start_order(self._plan)
+        async with renewing_stop(cluster, self._group, COMMAND):
+            await self._prepare(cluster, backs_up=backs_up)
+
+    async def _prepare(self, cluster: Client, *, backs_up: bool) -> None:
         plan = self._plan
         if plan.subject.is_unfinished:  # The service is down, and the attempts to finish would get in the way.
-            await self._run(cluster, _Operation(type=_Operation.Stop))
+            await self._stop(cluster, plan.subject)
         self._on_progress(
             msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node)
         )
@@ -78,6 +86,7 @@ class GroupRestore:
             self._on_progress(note)
         try:
             await self._finish_preparation(cluster, prepared, backs_up=backs_up)
+            await request_software(cluster, self._software, plan.id)
         except Refused:
             await self._discard(cluster)
             raise
@@ -115,21 +124,31 @@ class GroupRestore:
         self._on_progress(
             msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
         )
-        if plan.database is not None and self._recovery is not None:
-            stops = self._needs_exact_backup or self._software.has_work
-            tracking = track_command(cluster, self._group, COMMAND, self._format_command_line())
-            async with tracking if stops and subject.has_leader else AsyncExitStack():
-                await self._arm(cluster, subject, stops=stops)
-            await plan.database.install(cluster, self._recovery)
-            return await self._confirm(cluster, "")
-        async with AsyncExitStack() as stack:
-            if subject.has_leader:
-                await stack.enter_async_context(
-                    track_command(cluster, self._group, COMMAND, self._format_command_line())
-                )
-            await self._arm(cluster, subject, stops=True)
-            failure = await self._start(cluster, subject)
-        return await self._confirm(cluster, failure)
+        tracking, failure = track_command(cluster, self._group, COMMAND, self._format_command_line()), ""
+        async with renewing_stop(cluster, self._group, COMMAND):
+            if plan.database is not None and self._recovery is not None:
+                async with tracking as tracked:
+                    await self._arm(cluster, subject)
+                    await plan.database.replace_data(cluster, self._recovery, tracked, subject.active)
+            else:
+                async with tracking if subject.has_leader else nullcontext():
+                    await self._arm(cluster, subject)
+                    failure = await self._start(cluster, subject)
+        node = await self._confirm(cluster, failure)
+        await finish_software(cluster, self._software, plan.id, self._on_progress)
+        return node
+
+    async def accept_mixed_data(self, cluster: Client) -> None:
+        plan = self._plan
+        await self._stop(cluster, plan.subject)
+        marker = Marker(plan.id, plan.node, Source(), phase=ACCEPTED)
+        await call_step(cluster, plan.node, restore_steps.arm(self._group, marker), COMMAND)
+        await self._run(cluster, _Operation(type=_Operation.Start, node=plan.node))
+
+    async def _stop(self, cluster: Client, subject: Subject) -> None:
+        """Stop the group. If this command dies, the leader starts it again, on either the old or the restored data."""
+        spec = timed_stop(self._group, COMMAND) if subject.has_leader else _Operation(type=_Operation.Stop)
+        await self._run(cluster, spec)
 
     def _on_fetch(self, percent: int) -> None:
         self._on_progress(describe_activity("Fetching", percent))
@@ -163,22 +182,14 @@ class GroupRestore:
                 )
             ) from None
 
-    async def _arm(self, cluster: Client, before: Subject, *, stops: bool) -> None:
+    async def _arm(self, cluster: Client, before: Subject) -> None:
         plan = self._plan
-        if stops:
-            await self._run(cluster, _Operation(type=_Operation.Stop))
+        await self._stop(cluster, before)
         try:
             if self._needs_exact_backup:
                 self._previous = await self._back_up_for_lack_of_space(
                     cluster, f"stopped-{before.group.status.assignment.epoch}"
                 )
-        except Refused as error:
-            await self._give_up(cluster, before)
-            raise self._not_restored_error(error) from None
-        # From here on, a failure leaves the group stopped, because its programs may not fit the present data.
-        self._has_older_programs = self._software.has_work
-        await restore_software(cluster, self._software, self._on_progress)
-        try:
             marker = Marker(plan.id, plan.node, plan.source, self._previous)
             if plan.database is not None:
                 marker = replace(
@@ -216,7 +227,7 @@ class GroupRestore:
         """Withdraw the restore, and return the group to its earlier state."""
         await self._discard(cluster)
         with suppress(Refused):
-            if before.active and not self._has_older_programs:
+            if before.active:
                 await self._run(cluster, _Operation(type=_Operation.Start))
 
     async def _confirm(self, cluster: Client, failure: str) -> str:
@@ -272,6 +283,23 @@ class GroupRestore:
         raise OperationFailed(get_prose(status, "message"))
 
 
+def _check_start_order(plan: Plan) -> None:
+    """A database that starts first would be restored before any marker could say that the files must follow."""
+    resources = {item.metadata.name: item for item in plan.subject.resources}
+    database = plan.database.database.key[1] if plan.database else ""
+    for name, item in resources.items():
+        if isinstance(item, pb.ReplicatedDirectory) and database in predecessors(name, resources):
+            raise Refused(
+                msg(
+                    "data_restore.database_starts_first",
+                    "the directory {directory} starts after the database {name}, so they cannot be restored together; "
+                    "change its spec.after",
+                    directory=name,
+                    name=database,
+                )
+            )
+
+
 async def restore_group(
     cluster: Client, group: str, backup: str, on_progress: ProgressCallback = ignore_progress, until: float = 0.0
 ) -> None:
@@ -309,6 +337,11 @@ async def cancel_restore(cluster: Client, subject: Subject) -> list[str]:
         if subject.has_leader:
             await dismiss(cluster, subject.name, COMMAND)
     return sorted(nodes)
+
+
+async def give_up_restore(cluster: Client, subject: Subject, node: str, on_progress: ProgressCallback) -> None:
+    """End an unfinished restore, and start the group on the data that ``node`` has. Raises ``HasysError``."""
+    await GroupRestore(Plan(subject, node, Source(), ()), on_progress).accept_mixed_data(cluster)
 
 
 async def _request(

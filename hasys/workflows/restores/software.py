@@ -7,18 +7,22 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.node_steps import kit_steps
+from hasys.api.schema.node_steps import kit_steps, restore_steps
 from hasys.api.schema.node_steps.kit_steps import RepairReport
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import Refused
+from hasys.model.data_restore import SoftwareRequest, software_pending_message
 from hasys.workflows.membership.group_nodes import node_names
 from hasys.workflows.node_calls import CallError, call_step
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.group_change import layout as layouts
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
     from hasys.workflows.restores.planning import Subject
+
+_NO_TAKEOVER = msg(
+    "data_restore.no_takeover",
+    "if it takes over during the restore, the service stays down until it can read the backup",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +36,8 @@ class SoftwarePlan:
     has_leader: bool = True
 
     @property
-    def has_work(self) -> bool:
-        return any(report.steps for report in self.reports.values())
+    def changed_nodes(self) -> list[str]:
+        return [node for node, report in self.reports.items() if report.steps]
 
     def describe(self) -> Iterator[str]:
         for node, report in self.reports.items():
@@ -46,6 +50,13 @@ class SoftwarePlan:
             yield from (concat("- ", line) for line in report.steps)
             for line in report.warnings:
                 yield msg("cli_member.warning", "warning: {message}", message=concat(node, ": ", line))
+            if report.config_files and not self.has_leader:
+                yield msg(
+                    "software_restore.needs_leader",
+                    "warning: without a majority, the ConfigFile {names} is not restored; for that, run "
+                    "'hasys recover' first",
+                    names=", ".join(report.config_files),
+                )
 
 
 async def plan_software(cluster: Client, subject: Subject, snapshot: str, skipped: Sequence[str] = ()) -> SoftwarePlan:
@@ -67,31 +78,31 @@ async def plan_software(cluster: Client, subject: Subject, snapshot: str, skippe
             reason=reason,
             group=group,
         )
-        return RepairReport(warnings=(warning,))
+        return RepairReport(warnings=(warning, _NO_TAKEOVER) if subject.is_in_sync(node) else (warning,))
 
     reports = await asyncio.gather(*map(compare, nodes))
     return SoftwarePlan(group, snapshot, skipped, dict(zip(nodes, reports, strict=True)), subject.has_leader)
 
 
-async def restore_software(cluster: Client, plan: SoftwarePlan, on_progress: ProgressCallback) -> None:
-    """Carry out a plan. After an interruption, a new plan has what is left. Raises ``HasysError``."""
-    holders: dict[str, str] = {}
-    for node in (node for node, report in plan.reports.items() if report.steps):
+async def request_software(cluster: Client, plan: SoftwarePlan, restore_id: str) -> None:
+    """Tell each node what to restore once its replica has the restored data. Raises ``HasysError``."""
+    for node in plan.changed_nodes:
+        config_files = plan.reports[node].config_files if plan.has_leader else ()
+        request = SoftwareRequest(restore_id, plan.snapshot, tuple(plan.skipped), config_files)
+        await call_step(cluster, node, restore_steps.request_software(plan.group, request))
+
+
+async def finish_software(cluster: Client, plan: SoftwarePlan, restore_id: str, on_progress: ProgressCallback) -> None:
+    """Wait for the nodes, and report their results. They also finish without this."""
+    for node in plan.changed_nodes:
         on_progress(msg("software_restore.restoring", "restoring settings and programs on {node}", node=node))
         try:
-            call = kit_steps.repair(plan.group, plan.snapshot, [*plan.skipped], dry_run=False)
-            report = await call_step(cluster, node, call)
+            entry = await call_step(cluster, node, restore_steps.finish_software(plan.group, restore_id))
         except CallError as error:
-            raise Refused(
-                msg(
-                    "software_restore.failed",
-                    "{error}; the group is stopped, and its data is unchanged; repeat the command, or add "
-                    "'--skip /' to restore only the data",
-                    error=error,
-                )
-            ) from None
-        holders |= dict.fromkeys(report.config_files, node)
-        if entry := report.quarantine_entry:
+            warning = software_pending_message(plan.group, node, error.reason)
+            on_progress(msg("cli_member.warning", "warning: {message}", message=warning))
+            continue
+        if entry:
             on_progress(
                 msg(
                     "software_restore.quarantined",
@@ -100,22 +111,3 @@ async def restore_software(cluster: Client, plan: SoftwarePlan, on_progress: Pro
                     node=node,
                 )
             )
-    if holders and not plan.has_leader:
-        on_progress(
-            msg(
-                "software_restore.needs_leader",
-                "warning: without a majority, the ConfigFile {names} is not restored; for that, run 'hasys recover' "
-                "first",
-                names=", ".join(holders),
-            )
-        )
-        return
-    for name, node in holders.items():
-        saved = layouts.decode(
-            await call_step(cluster, node, kit_steps.read_config_file(plan.group, plan.snapshot, name))
-        )
-        stored = layouts.layout_of((await cluster.list("ConfigFile", plan.group)).objects)
-        for ref in saved.keys() & stored.keys():
-            spec, old = stored[ref].config_file.spec, saved[ref].config_file.spec
-            spec.content, spec.encoding = old.content, old.encoding
-            await cluster.apply([stored[ref]])

@@ -14,30 +14,32 @@ from pathlib import Path
 
 import pytest
 
-from hasys.lab import database
 from hasys.lab.cluster import CommandFailed, application_manifest, group_manifest
+from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.model.data_restore import BEGUN, CHANGING
-from hasys.restore.marker import read_marker
+from hasys.restore.marker import read_marker, read_stamp
 from hasys.util.files import read_or_empty
 from hasys.util.waiting import wait_until
 from tests.e2e.install.bare_machine import CommandResult
 from tests.e2e.manual.reader import Reader
 from tests.support.backups.lab import set_up_backups
-from tests.support.databases.restore import backed_up_database
 from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.faults import disks
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, SHOP_PRIORITIES, start_two_sites
 from tests.support.lab.replicated_directory import PATH, mount_node_disks
-from tests.support.messages import has_message
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.lab
 FILES = 200
+SETTINGS = "/run/shop.conf"
 SERVICE = f"""
 import glob, signal, sys
 versions = [open(path).read() for path in glob.glob("{PATH}/page*")]
+settings = [open(path).read() for path in glob.glob("{SETTINGS}")]
 with open(sys.argv[1], "a") as log:
-    print(len(versions), *sorted(set(versions)), file=log)
+    print(len(versions), *sorted(set(versions + settings)), file=log)
 sys.exit(1) if "dead" in versions else signal.pause()
 """
 WRITE = f"""
@@ -49,10 +51,27 @@ for number in range({FILES}):
 """
 
 
+def settings_manifest(version: str) -> str:
+    file = {"metadata": {"name": "settings", "group": "shop"}, "spec": {"path": SETTINGS, "content": version}}
+    return f"---\n{json.dumps({'apiVersion': 'hasys/v1', 'kind': 'ConfigFile', **file})}\n"
+
+
+def find_processes(machine: Machine, text: str) -> list[int]:
+    return [pid for pid in machine.processes() if text.encode() in read_or_empty(Path(f"/proc/{pid}/cmdline"))]
+
+
+def suspend_restore(machine: Machine) -> list[int]:
+    for pid in (helpers := find_processes(machine, "hasys.restore")):
+        os.kill(pid, signal.SIGSTOP)
+    return helpers
+
+
 class Site:
     """A group with a backup of the version ``good``. Its service does not declare that it needs the directory."""
 
-    def __init__(self, cluster: Cluster, group: str = group_manifest("shop"), **spec: object) -> None:
+    def __init__(
+        self, cluster: Cluster, group: str = group_manifest("shop"), has_settings: bool = False, **spec: object
+    ) -> None:
         self.cluster, self._log = cluster, cluster.lab.record.data / "starts"
         directory = {
             "metadata": {"name": "data", "group": "shop"},
@@ -60,8 +79,12 @@ class Site:
         }
         cluster.apply(
             group
+            + settings_manifest("good") * has_settings
             + application_manifest(
-                ["python3", "-c", SERVICE, str(self._log)], name="app", group="shop", extra={"after": []}
+                ["python3", "-c", SERVICE, str(self._log)],
+                name="app",
+                group="shop",
+                extra={"after": ["settings"] * has_settings},
             )
             + f"---\n{json.dumps({'apiVersion': 'hasys/v1', 'kind': 'ReplicatedDirectory', **directory})}\n"
         )
@@ -80,12 +103,18 @@ class Site:
         self.cluster.machine(self.other(active)).run("true")  # This syncs its disk.
         return active
 
+    def set_settings(self, version: str) -> None:
+        self.cluster.apply(settings_manifest(version))
+
     def starts(self) -> list[str]:
         return read_or_empty(self._log).decode().splitlines()
 
     def expect_start(self, *versions: str) -> None:
         until(self.starts, 90, "the service to start")
         assert set(self.starts()) <= {f"{FILES} {version}" for version in versions}
+        self.forget_starts()
+
+    def forget_starts(self) -> None:
         self._log.write_text("")
 
     def replica(self, node: str) -> Path:
@@ -188,6 +217,7 @@ def test_power_loss_at_each_step_never_starts_the_service_on_mixed_files(cuts_bo
             site.cluster.wait_settled("shop", timeout=90)
             site.expect_start(*versions)
             assert not any(map(site.phase, site.cluster.nodes))
+            assert len({read_stamp(str(site.replica(node))) for node in site.cluster.nodes}) == 1
         site.restore("--undo", "--yes")
         site.expect_start("evil")
 
@@ -266,9 +296,7 @@ def test_site_whose_last_batch_fell_inside_a_restore_finishes_it() -> None:
         site = Site(cluster := start_two_sites(lab), group_manifest("shop", SHOP_PRIORITIES))
         active = site.write("evil")
         with site.restoring_until(lambda: site.phase(active) == CHANGING and site.is_restored(active, 0)):
-            for pid in cluster.machine(active).processes():
-                if b"hasys.restore" in read_or_empty(Path(f"/proc/{pid}/cmdline")):
-                    os.kill(pid, signal.SIGSTOP)
+            suspend_restore(cluster.machine(active))
             until(lambda: site.phase("dr1") == CHANGING and site.is_restored("dr1", 0), 90, "a mixed batch")
             for name in reversed(PRIMARY_SITE_MEMBERS):
                 lab.power_off(name)
@@ -279,29 +307,63 @@ def test_site_whose_last_batch_fell_inside_a_restore_finishes_it() -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.timeout(900)
-@pytest.mark.skipif(not database.version(), reason="needs PostgreSQL: make databases")
-def test_database_and_files_are_restored_and_undone_together() -> None:
-    with backed_up_database("--full-every", "0s") as db:
-        cluster = db.cluster
-        mount_node_disks(cluster)
-        directory = {"metadata": {"name": "files", "group": "db"}, "spec": {"path": PATH}}
-        cluster.hasys("stop", "db", timeout=90)
-        cluster.apply(json.dumps({"apiVersion": "hasys/v1", "kind": "ReplicatedDirectory", **directory}))
-        backups = set_up_backups(cluster, "db")
-        until(lambda: not cluster.on_node("n1", "start", "db").returncode, 90, "the replicas to be reported")
+@pytest.mark.timeout(600)
+def test_settings_change_together_with_the_data_wherever_the_restore_is_interrupted() -> None:
+    with running_site(has_settings=True) as site:
+        site.set_settings("evil")
+        active = site.write("evil")
+        with site.restoring_until(partial(site.is_restored, active, 20)):
+            site.cluster.machine(active).power_off()
+        site.expect_start("good")
+        site.cluster.restore(60)
+        requests = partial(site.cluster.folder.glob, "*/*/restores/shop/software-*")
+        assert any(requests())
+        until(lambda: not any(requests()), 90, "the Standby to restore its settings")
 
-        def write(number: int) -> None:
-            cluster.machine(cluster.wait_redundant("db", 90)).run("sh", "-c", f"echo {number} >> {PATH}/rows")
-            db.sql(f"insert into t values ({number})")
+        site.set_settings("evil")
+        site.write("evil")
+        assert not has_message(site.restore("--backup", site.good, "--yes"), "software_restore.pending")
+        site.expect_start("good")
+        assert not any(requests())
 
-        def restore(*options: str) -> tuple[list[str], list[str]]:
-            cluster.hasys("data", "restore", "db", *options, "--yes", timeout=300)
-            files = cluster.machine(cluster.wait_running("db")).run("cat", f"{PATH}/rows")
-            return files.split(), db.sql("select n from t order by n")
+        site.set_settings("evil")
+        machine = site.cluster.machine(site.write("evil"))
+        with site.restoring_until(lambda: not find_processes(machine, "signal.pause")):
+            pass
+        site.expect_start("evil", "good")  # The leader ends the stop of the killed command.
 
-        write(1)
-        backups.take("n2")
-        write(2)
-        assert restore("--latest") == (["1"], ["1"])
-        assert restore("--undo") == (["1", "2"], ["1", "2"])
+
+@pytest.mark.deep
+@pytest.mark.timeout(600)
+def test_full_disk_cancellation_and_forced_failover() -> None:
+    with running_site() as site:
+        cluster = site.cluster
+        machine = cluster.machine(active := site.write("evil"))
+        staged = site.replica(active) / ".hasys/restore-staged"
+        with site.restoring_until(staged.exists):
+            pass
+        assert has_message(site.restore("--cancel"), "cli_restore_database.cancelled")
+        assert (staged.exists(), site.starts()) == (False, [])
+
+        with disks.full(machine, disks.DATA, disks.SYSTEM), pytest.raises(CommandFailed, match="space"):
+            site.restore("--backup", site.good, "--yes")
+        assert set(site.starts()) <= {f"{FILES} evil"}
+        site.forget_starts()
+
+        machine = cluster.machine(active := site.write("evil"))
+        with site.restoring_until(partial(site.is_restored, active, 20)):
+            suspend_restore(machine)
+        site.expect_refusal("data_restore.too_late", "--cancel")
+        for command in (("delete", "group", "shop"), ("unprotect", "shop", "--yes")):
+            with pytest.raises(CommandFailed, match=pattern("data_restore.partly_restored")):
+                cluster.hasys(*command)
+        cluster.hasys("failover", "shop", "--force", "--yes", "--to", site.other(active), timeout=120)
+        site.expect_start("good")
+
+        machine = cluster.machine(active := site.write("evil"))
+        machine.run("sh", "-c", f"rm {PATH}/page1*")  # The restore needs new blocks.
+        with site.restoring_until(partial(site.is_restored, active, 0)):
+            helpers = suspend_restore(machine)
+        with disks.full(machine, disks.DATA):
+            machine.thaw(helpers)
+            site.expect_start("good")

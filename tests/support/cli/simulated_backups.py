@@ -25,6 +25,7 @@ _REPLIES: dict[Any, object] = {
     backup_steps.list_snapshots: backup_steps.SnapshotPage((SNAPSHOT,)),
     postgresql_steps.backup_prepare: {"needs_restart": True, "is_foreign": False, "backups": 0},
     restore_steps.back_up_present: _PRESENT,
+    restore_steps.finish_software: "",
 }
 
 
@@ -36,6 +37,7 @@ class SimulatedBackups:
     has_changed_programs: bool = False
     installed: list[Marker] = field(default_factory=list)
     _armed: Marker | None = None
+    _requests: set[str] = field(default_factory=set)
 
     @property
     def handlers(self) -> Handlers:
@@ -45,7 +47,8 @@ class SimulatedBackups:
             restore_steps.arm: self._arm,
             restore_steps.cancel: lambda group: self._take_request() is not None,
             restore_steps.read_outcome: self._read_outcome,
-            kit_steps.repair: self._repair,
+            restore_steps.request_software: lambda group, request: self._requests.add(request.restore),
+            kit_steps.repair: lambda *_: kit_steps.RepairReport(("restore /etc/db.conf",) * self.has_changed_programs),
         }
 
     def lose_memory(self) -> None:
@@ -58,6 +61,9 @@ class SimulatedBackups:
             previous = replace(_PRESENT, node=node, copy=marker.id) if self.has_room else marker.previous
             self.installed.append(replace(marker, phase=DONE, previous=previous))
 
+    def keeps_changed_programs(self, restore: Marker) -> bool:
+        return self.has_changed_programs and restore.id not in self._requests
+
     def _arm(self, group: str, marker: Marker) -> None:
         self._armed = marker
 
@@ -67,8 +73,3 @@ class SimulatedBackups:
 
     def _read_outcome(self, group: str) -> Outcome:
         return Outcome(*self.installed[-1:], copies=tuple(marker.previous.copy for marker in self.installed))
-
-    def _repair(self, group: str, snapshot: str, skipped: list[str], dry_run: bool) -> kit_steps.RepairReport:
-        report = kit_steps.RepairReport(("restore /etc/db.conf",) * self.has_changed_programs)
-        self.has_changed_programs &= dry_run
-        return report

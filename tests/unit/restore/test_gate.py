@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import anyio
@@ -14,8 +13,6 @@ from hasys.model.errors import Refused
 from hasys.reconciler.restores import gate as gate_module
 from hasys.reconciler.restores.gate import Gate
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.unprotect import find_holder
-from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 RESOURCES = {
@@ -32,10 +29,10 @@ async def test_request_applies_only_to_the_next_start(
     monkeypatch: pytest.MonkeyPatch, epoch: int, is_restored: bool
 ) -> None:
     monkeypatch.setattr(gate_module.Installation, "run", run := AsyncMock(side_effect=Refused("unreachable")))
-    monkeypatch.setattr(gate_module, "to_thread", SimpleNamespace(run_sync=AsyncMock(return_value=[None])))
     context = Mock(
         group=pb.Group(status={"assignment": {"epoch": 5}}), status=pb.RestoreStatus(), write=AsyncMock(), job=None
     )
+    context.in_thread = AsyncMock(return_value=([None], []))
     context.agent.cache.resources.return_value = RESOURCES
     gate = Gate(context)
     assert not gate.list_held(is_checked=False), "a group without backups starts in its own order"
@@ -47,8 +44,3 @@ async def test_request_applies_only_to_the_next_start(
         assert bool(gate.list_held(is_checked=True)) == is_restored
         await gate.pass_through((), epoch, Mock(), Mock())
     assert run.await_count == is_restored
-
-
-def test_mixed_files_are_not_handed_back_to_systemd() -> None:
-    with pytest.raises(Refused, match=pattern("unprotect.restore_unfinished")):
-        find_holder(pb.Group(spec={"nodes": [{"name": "n1"}]}, status={"restore": {"unfinished": True}}), ())

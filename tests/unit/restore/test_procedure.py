@@ -11,7 +11,7 @@ from itertools import product
 
 import pytest
 
-from hasys.model.data_restore import DONE, Marker, Source
+from hasys.model.data_restore import ACCEPTED, DONE, Marker, Source
 from hasys.model.errors import HasysError, Refused
 from hasys.restore.procedure import carry_out, choose_marker
 
@@ -149,3 +149,13 @@ async def test_restore_over_an_unfinished_one_can_be_undone_to_the_original_data
     second = Node(first.states[-1], "")
     assert await second.start(Marker("2", "n2", Source(1.0, "b")))
     assert (second.marker.phase, second.marker.previous.copy) == (DONE, "old")
+
+
+async def test_administrator_can_accept_mixed_files_when_no_backup_is_left() -> None:
+    first = Node(Replica(), "replace")
+    assert not await first.start(Marker("1", "n1", Source(1.0, "a")))
+    second = Node(first.states[-1], "obtain")
+    assert await second.start(Marker("2", "n1", Source(), phase=ACCEPTED))
+    for state in second.states[1:]:
+        assert await (third := Node(state, "obtain")).start(None)
+        assert third.states[-1] == replace(first.states[-1], markers=(None, None))

@@ -19,13 +19,13 @@ class RepairReport:
 
 
 @step("node service repair-software", timeout=LONGEST_TIMEOUT_SECONDS)
-def repair(group: str, snapshot: str, skipped: list[str], dry_run: bool) -> RepairReport:
-    """Bring back the settings and program files that have changed since a backup."""
+def repair(group: str, snapshot: str, skipped: list[str], dry_run: bool, until: float = 0.0) -> RepairReport:
+    """Bring back the settings and program files that have changed since a backup, and not after ``until``."""
 
 
-@step("node service read-saved-file", timeout=LONGEST_TIMEOUT_SECONDS)
-def read_config_file(group: str, snapshot: str, name: str) -> str:
-    """Return the encoded layout of one ConfigFile resource as it was at a backup."""
+@step("node service restore-config-files", timeout=LONGEST_TIMEOUT_SECONDS)
+def restore_config_files(group: str, snapshot: str, names: list[str], epoch: int) -> dict[str, int]:
+    """On the node that has the group, store the content of ConfigFiles from a backup. Return their generations."""
 
 
 @step("node service install-setup", timeout=LONGEST_TIMEOUT_SECONDS)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from hasys.api.schema.node_steps import backup_steps
-from hasys.api.schema.node_steps.base import InAgent, step
+from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, InAgent, step
 from hasys.model.coded_messages import msg
-from hasys.model.data_restore import Marker, Outcome, Prepared, Progress, RestoredFiles, Source
+from hasys.model.data_restore import Marker, Outcome, Prepared, Progress, RestoredFiles, SoftwareRequest, Source
 
 _PREFIX = "data restore-step *"
 _IN_AGENT = InAgent(
@@ -28,6 +28,16 @@ def back_up_present(group: str, /, restore_id: str, source: Source) -> Source | 
 @step(f"{_PREFIX} arm", in_agent=_IN_AGENT)
 def arm(group: str, /, marker: Marker) -> None:
     """Have the next start of the group install the prepared data, provided that it is on this node."""
+
+
+@step(f"{_PREFIX} request-software", in_agent=_IN_AGENT)
+def request_software(group: str, /, request: SoftwareRequest) -> None:
+    """Have the node restore its settings and programs as soon as its replica has the restored data."""
+
+
+@step(f"{_PREFIX} finish-software", timeout=LONGEST_TIMEOUT_SECONDS, in_agent=_IN_AGENT)
+def finish_software(group: str, /, restore_id: str) -> str:
+    """Wait until that is done, and return the quarantine entry of the previous files, if it is known."""
 
 
 @step(f"{_PREFIX} files", in_agent=_IN_AGENT)

@@ -76,7 +76,9 @@ class _Options:
 @click.option("--cancel", is_flag=True, help="Cancel a restore that has not changed any data yet.")
 @click.option("--on", "node", type=NODE, default="", metavar="NODE",
               help="Node to restore on. Default: the Active, or with --out this machine.")  # fmt: skip
-@click.option("--accept-loss", is_flag=True, help="Restore although no node with an in-sync replica is available.")
+@click.option("--accept-loss", is_flag=True,
+              help="Restore although no node with an in-sync replica is available. With --cancel, keep partly "
+                   "restored data.")  # fmt: skip
 @click.option("--skip", multiple=True, metavar="PATH",
               help="Leave these settings or program files as they are. With /, restore only the data.")  # fmt: skip
 @repository_options
@@ -138,7 +140,11 @@ def restore(
     subject = run_even_alone(lambda cluster: planning.load_subject(cluster, group.partition("/")[0]))
     if skipped and (paths or out or any(is_within(path, root) for path in skipped for root in subject.paths)):
         raise click.UsageError(_SKIP_CONFLICT)
-    if cancel:
+    # Without a leader, the cached status may not know of the restore.
+    is_stuck = subject.group.status.restore.unfinished or not (subject.has_leader or subject.is_serving)
+    if cancel and accept_loss and is_stuck and subject.paths:
+        _give_up(subject, options)
+    elif cancel:
         _cancel(subject)
     elif "/" in group or (subject.databases and not subject.paths):
         _restore_database(group, options, undo=undo, wants_files=bool(paths or out))
@@ -331,6 +337,21 @@ def _cancel(subject: Subject) -> None:
         echo(msg("cli_restore_database.nothing_to_cancel", "{group} has no unfinished restore", group=subject.name))
     if subject.group.status.assignment.stopped:
         echo(msg("local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=subject.name))
+
+
+def _give_up(subject: Subject, options: _Options) -> None:
+    node = subject.choose_node(options.node)
+    question = msg(
+        "cli_data_restore.confirm_mixed",
+        "{group} will start on {node} with partly restored data, which may be inconsistent. Continue",
+        group=subject.name,
+        node=node,
+    )
+    if not options.yes:
+        click.confirm(translate(question), abort=True)
+    with multi_step(on_hangup="finish"):
+        run_even_alone(lambda cluster: execution.give_up_restore(cluster, subject, node, echo))
+        echo(msg("cli_restore_database.cancelled", "cancelled the restore on {names}", names=node))
 
 
 def _confirm(options: _Options) -> bool:

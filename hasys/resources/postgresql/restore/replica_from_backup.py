@@ -16,6 +16,7 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replication_decisions import is_ancestor, is_wal_removed
 from hasys.resources.postgresql.restore.recovery import AUTO_CONF, CurrentHistory, Recovery
 from hasys.resources.postgresql.restore.staging_area import StagingArea
+from hasys.resources.postgresql.restore.stamp import STAMP_NAME
 
 log = logging.getLogger(__name__)
 
@@ -48,6 +49,9 @@ async def restore_replica(
             if is_ancestor(result.timeline, position, primary) and not is_wal_removed(position, primary):
                 settings = await remote_primary_queries.query_auto_conf(cluster, peer, context.password)
                 await cluster.threads.run(write_file, cluster.data / AUTO_CONF, settings, cluster.user)
+                sql = f"select coalesce(pg_read_file('{STAMP_NAME}', 0, 4096, true), '{{}}')"  # It is not in the WAL.
+                if (stamp := await remote_primary_queries.query_value(cluster, peer, context.password, sql)) != "{}":
+                    await cluster.threads.run(write_file, cluster.data / STAMP_NAME, stamp, cluster.user)
                 return True
         log.warning("%s: the WAL archive is too far behind %s; taking a base backup instead", cluster.name, peer.name)
     except (HasysError, OSError) as e:

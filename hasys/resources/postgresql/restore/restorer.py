@@ -16,6 +16,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.model.coded_messages import concat, msg
+from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
 from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP, RecoveryResult, RecoveryTarget
@@ -27,6 +28,7 @@ from hasys.resources.postgresql.restore import installation
 from hasys.resources.postgresql.restore.recovery import CurrentHistory, Recovery, recovery_paths
 from hasys.resources.postgresql.restore.recovery_server import ReplayState
 from hasys.resources.postgresql.restore.staging_area import RestoreJournal, RestorePhase, StagingArea
+from hasys.resources.postgresql.restore.stamp import read_stamp, read_wal_timeline, write_stamp
 from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.v1 import objects_pb2 as pb
 
@@ -171,6 +173,15 @@ class Restorer:
         """Return the target of the restore that the next start on this node will install, if there is one."""
         journal = await self._threads.run(self._area.read_journal)
         return journal.target if journal and (journal.is_irreversible or journal.epoch == record.epoch) else None
+
+    async def stamp(self, stamp: DatabaseStamp) -> None:
+        """Add a stamp to the committed data. Raises ``OSError``."""
+        await self._threads.run(write_stamp, self._area.data, stamp, self._context.cluster.user)
+
+    async def read_stamp(self) -> tuple[DatabaseStamp, int]:
+        """Return the stamp of the replica, and the timeline that it has reached. Raises ``OSError``."""
+        cluster = self._context.cluster
+        return await cluster.threads.run(lambda: (read_stamp(cluster.data), read_wal_timeline(cluster)))
 
     async def cancel(self) -> None:
         """Stop a running recovery and delete the staged data."""

@@ -153,3 +153,10 @@ async def test_large_file_with_its_old_size_and_time_is_restored(tmp_path: Path,
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
     await saved.restore()
     assert saved.read() == FILES
+
+
+def test_late_restore_keeps_what_was_written_after_its_request(saved: Saved) -> None:
+    write(saved.root, {"site.conf": "deployed", "new.php": "deployed"})
+    (saved.root / "lib/code.php").unlink()
+    plan = find_damage(saved.blueprint, INDEX, open_files("n1"), NO_PACKAGES, until=INDEX.time + 1).files
+    assert ([entry.path for entry in plan.written], plan.removed) == ([f"{saved.root}/lib/code.php"], [])

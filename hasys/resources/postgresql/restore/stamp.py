@@ -1,0 +1,36 @@
+"""What a replica's files say about a restore together with directories. The functions block and raise ``OSError``.
+
+A replica that had anything which the restore undid is rewound or cloned, and both copy the stamp with the data.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from hasys.model.data_restore import DatabaseStamp
+from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.divergence import list_segments
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import dataclass_json
+
+STAMP_NAME = "hasys_restored"
+_MAX_BYTES = 4096
+
+
+def read_stamp(data: Path) -> DatabaseStamp:
+    try:  # The database's user controls the directory.
+        with open(os.open(data / STAMP_NAME, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            stamp: DatabaseStamp = dataclass_json.decode(DatabaseStamp, file.read(_MAX_BYTES) or b"")
+    except (FileNotFoundError, dataclass_json.DecodeError):
+        return DatabaseStamp()
+    return stamp
+
+
+def write_stamp(data: Path, stamp: DatabaseStamp, user: str) -> None:
+    write_file(data / STAMP_NAME, dataclass_json.encode(stamp).decode(), user)
+
+
+def read_wal_timeline(cluster: PostgresCluster) -> int:
+    """Return the highest timeline with WAL, or 0. A standby also fetches the history of one that it cannot follow."""
+    return max((segment.timeline for segment in list_segments(cluster, segment_size=1)), default=0)

@@ -1,0 +1,41 @@
+"""Keep a group stopped only for as long as the command that has stopped it is alive."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.model.errors import HasysError
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+STOP_SECONDS, RENEWAL_SECONDS = 60.0, 20.0
+
+
+def timed_stop(group: str, reason: str, *, is_renewal: bool = False) -> pb.OperationSpec:
+    return pb.OperationSpec(
+        type=pb.OperationSpec.Stop, group=group, reason=reason, lasts=duration(STOP_SECONDS), internal=is_renewal
+    )
+
+
+@asynccontextmanager
+async def renewing_stop(cluster: Client, group: str, reason: str) -> AsyncIterator[None]:
+    """Extend a :func:`timed_stop` while the block runs. The leader ignores a renewal that follows the start."""
+
+    async def renew() -> None:
+        while True:
+            await asyncio.sleep(RENEWAL_SECONDS)
+            with suppress(HasysError):  # The command's own requests report an outage.
+                if (await cluster.get("Group", group)).group.status.starts_at:
+                    await cluster.create_operation(timed_stop(group, reason, is_renewal=True))
+
+    renewals = asyncio.create_task(renew())
+    try:
+        yield
+    finally:
+        renewals.cancel()
