@@ -7,7 +7,18 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import KINDS, Ref, unwrap_resource
 from hasys.api.schema.resource_claims import StateReader
 from hasys.model.coded_messages import msg
+from hasys.model.data_restore import partly_restored_message
+from hasys.model.placement_records import Phase
 from hasys.v1 import objects_pb2 as pb
+
+
+def check_no_restore(ref: Ref, view: StateReader) -> list[Fault]:
+    """Refuse to release data or a service during a restore. Only the group keeps the service off the mixed data."""
+    group = view.group(ref.name if ref.kind == "Group" else ref.group)
+    if group is None or not group.status.restore.unfinished or ref.kind == "Monitor":
+        return []
+    is_outdated = group.status.phase == Phase.RUNNING
+    return [] if is_outdated else [Fault(ref, "", partly_restored_message(group.metadata.name))]
 
 
 def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
@@ -24,6 +35,8 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
                 msg("validation.generated_by_farm", "is generated from farm {farm}: edit the farm instead", farm=farm),
             )
         ]
+    if faults := check_no_restore(ref, view):
+        return faults
     if ref.kind == "Group":
         return [*group_dependencies.check_no_dependents(ref, view), *group_placement.check_not_named(ref, view)]
     if not KINDS[ref.kind].grouped:

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from hasys.api.schema import group_backups
 from hasys.api.schema.cluster_timing import complete_timing
-from hasys.api.schema.deletion_checks import check_deletion
+from hasys.api.schema.deletion_checks import check_deletion, check_no_restore
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter, parse_cursor
 from hasys.api.schema.field_rules import fill_defaults
@@ -250,6 +250,7 @@ class ResourcesService:
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
         faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
+        faults = faults or [fault for ref in pruned for fault in check_no_restore(ref, self._machine)]
         faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
         faults = faults or [
             Fault(ref_of(obj), *problem)

@@ -43,6 +43,10 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
         )
         next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys docs uninstall'")
     else:
+        if config.me.runs_groups:
+            from hasys.node.restored_data import check_no_restore  # A witness may run on Windows.
+
+            check_no_restore(config)
         warn_about_gated_jobs()
         question = msg(
             "cli_uninstall.confirm",

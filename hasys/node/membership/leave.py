@@ -75,6 +75,10 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     is_member = not grpc_event_loop.run(was_removed(config))
     # Only a member can query the other servers.
     ca_has_copy = is_member and grpc_event_loop.run(_is_ca_on_another_server(config))
+    if is_member and config.me.runs_groups:
+        from hasys.node.restored_data import check_no_restore  # A witness may run on Windows.
+
+        check_no_restore(config)
     if is_member:
         grpc_event_loop.run(_remove_from_cluster(config, on_progress))
     remove_service(config, on_progress)

@@ -17,9 +17,11 @@ from hasys.api.schema.kinds import ref_of, unwrap_resource
 from hasys.config import NodeConfig
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
+from hasys.model.data_restore import partly_restored_message
 from hasys.model.errors import HasysError, Refused
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name
 from hasys.node.recovery import addresses
+from hasys.node.restored_data import is_partly_restored
 from hasys.node.standalone import database, generation, pooler, promotable, shutdown, units
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.config_file.content_encoding import to_file_bytes
@@ -124,6 +126,8 @@ def _can_run(group: pb.Group, node: str) -> bool:
 
 
 def _find_obstacle(group: pb.Group, members: Sequence[pb.Object], *, is_named: bool) -> str:
+    if is_partly_restored(group, members):
+        return partly_restored_message(group.metadata.name)
     if group.status.assignment.stopped and not is_named:
         return msg("standalone.group_stopped", "it was stopped; name it in the command to start it too")
     try:

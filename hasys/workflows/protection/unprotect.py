@@ -19,6 +19,7 @@ from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.conversion.placement_input import group_of
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.data_restore import partly_restored_message
 from hasys.model.errors import NotFound, Refused
 from hasys.model.scheduled_jobs import is_timer
 from hasys.model.service_protection import BOOT_UNITS_LABEL, Handback
@@ -153,13 +154,7 @@ def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
     """Return the node that has the group's current data. Raises :class:`Refused` if no single node is known to."""
     status, nodes = group.status, [node.name for node in sorted(group.spec.nodes, key=lambda node: -node.priority)]
     if status.restore.unfinished:  # Nothing would keep systemd from starting the service on mixed files.
-        raise Refused(
-            msg(
-                "unprotect.restore_unfinished",
-                "a restore of {group} is unfinished; get the group running first (see 'hasys status {group}')",
-                group=group.metadata.name,
-            )
-        )
+        raise Refused(partly_restored_message(group.metadata.name))
     if len(nodes) == 1:
         return nodes[0]
     view = group_of(group, {ref_of(obj): obj for obj in resources})
