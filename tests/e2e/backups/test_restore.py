@@ -33,7 +33,7 @@ from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.lab
 FILES = 200
-SETTINGS = "/run/shop.conf"
+SETTINGS = f"{PATH}/local/shop.conf"
 SERVICE = f"""
 import glob, signal, sys
 versions = [open(path).read() for path in glob.glob("{PATH}/page*")]
@@ -52,7 +52,10 @@ for number in range({FILES}):
 
 
 def settings_manifest(version: str) -> str:
-    file = {"metadata": {"name": "settings", "group": "shop"}, "spec": {"path": SETTINGS, "content": version}}
+    file = {
+        "metadata": {"name": "settings", "group": "shop"},
+        "spec": {"path": SETTINGS, "content": version, "after": ["data"]},
+    }
     return f"---\n{json.dumps({'apiVersion': 'hasys/v1', 'kind': 'ConfigFile', **file})}\n"
 
 
