@@ -83,6 +83,8 @@ class MassChange:
     """Oldest first. Empty if there is no such change."""
     intact: Snapshot | None = None
     """The last snapshot before the change, if one is left."""
+    earlier: tuple[Snapshot, ...] = ()
+    """The snapshots that found other recent changes. Those may have been updates, or the start of the same attack."""
 
 
 def find_mass_change(history: Sequence[Snapshot], restored_at: float | None = None) -> MassChange:
@@ -94,15 +96,15 @@ def find_mass_change(history: Sequence[Snapshot], restored_at: float | None = No
     regular = sorted((item for item in history if item.reason != UNDO), key=lambda item: item.time)
     newest = regular[-1].time if regular else 0.0
     restores = [item.time for item in history if item.reason == UNDO] if restored_at is None else [restored_at]
-    last = next((item for item in reversed(regular) if item.mass_changes), None)
-    if last is None or newest - last.time > MASS_CHANGE_SECONDS or any(last.time < at < newest for at in restores):
-        return MassChange()
+    since = max((newest - MASS_CHANGE_SECONDS, *(at for at in restores if at < newest)))
+    recent = [item for item in regular if item.mass_changes and item.time >= since]
+    last = recent[-1] if recent else None
     found_in: list[Snapshot] = []
     while last is not None and last.mass_changes:
         found_in.insert(0, last)
         earlier = regular[: regular.index(last)]
         last = {item.id: item for item in earlier}.get(last.last_intact, earlier[-1]) if earlier else None
-    return MassChange(tuple(found_in), last)
+    return MassChange(tuple(found_in), last, tuple(item for item in recent if last and item.time < last.time))
 
 
 def format_time(time: float) -> str:

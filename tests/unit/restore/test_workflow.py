@@ -60,6 +60,12 @@ def test_proposal_after_a_mass_change(history: str, restored_at: float, expected
     assert (found and found.id) == expected
 
 
+@pytest.mark.parametrize(("restored_at", "expected"), [(0, ["1"]), (1.5, [])])
+def test_an_earlier_mass_change_is_named_unless_it_was_undone(restored_at: float, expected: list[str]) -> None:
+    snapshots = [Snapshot(str(n), n, mass_changes=("/srv",) * (kind == "!")) for n, kind in enumerate(".!.!!.")]
+    assert [item.id for item in find_mass_change(snapshots, restored_at).earlier] == expected
+
+
 def test_node_that_is_not_in_sync_needs_consent() -> None:
     assert plan_restore(subject("n2"), SNAPSHOT).node == "n2"
     with pytest.raises(Refused, match=pattern("data_restore.node_not_in_sync")):

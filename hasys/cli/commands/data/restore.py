@@ -206,8 +206,8 @@ def _choose_snapshot(subject: Subject, node: str, options: _Options) -> Snapshot
     if time is not None and int(chosen.time) > time:
         raise Refused(msg("cli_data_restore.backup_too_new", "{backup} is newer than --time", backup=_describe(chosen)))
     history = [item for item in snapshots if item.owner == chosen.owner]
-    intact = find_mass_change(history, subject.group.status.restore.undo_time.seconds).intact
-    if intact is not None and intact.time < chosen.time:
+    change = find_mass_change(history, subject.group.status.restore.undo_time.seconds)
+    if (intact := change.intact) is not None and intact.time < chosen.time:
         _warn(
             msg(
                 "cli_data_restore.mass_change",
@@ -216,6 +216,14 @@ def _choose_snapshot(subject: Subject, node: str, options: _Options) -> Snapshot
             )
         )
         chosen = chosen if options.has_choice else intact
+    if change.earlier and change.earlier[0].time <= chosen.time:
+        _warn(
+            msg(
+                "cli_data_restore.earlier_change",
+                "{backup} already found a mass change; if that was damage too, choose a backup before it",
+                backup=_describe(change.earlier[0]),
+            )
+        )
     if options.yes and not (options.has_choice or options.dry_run):
         raise click.UsageError(
             msg(
