@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
+from functools import partial
+from pathlib import Path
 
 import pytest
 
 from hasys.lab import database
 from hasys.lab.cluster import CommandFailed, group_of
 from hasys.lab.shell import until
-from tests.support.databases.restore import backed_up_database
+from tests.support.databases.restore import BackedUpDatabase, backed_up_database
+from tests.support.lab.instrumented import Cluster, RootDiskLab
+from tests.support.lab.sandboxes import change_times, run_client
 from tests.support.messages import has_message
 
 pytestmark = [
@@ -37,7 +42,7 @@ def test_a_restore_undoes_a_mistake_and_the_standby_follows() -> None:
 
 @pytest.mark.deep
 def test_a_drill_starts_the_backup_and_fails_if_it_is_damaged() -> None:
-    with backed_up_database("--full-every", "0s") as db:
+    with backed_up_database("--full-every", "0s", lab_class=RootDiskLab) as db:
         cluster, standby = db.cluster, db.cluster.machine("n2")
         db.sql("insert into t values (1)")
         db.back_up()
@@ -58,6 +63,59 @@ def test_a_drill_starts_the_backup_and_fails_if_it_is_damaged() -> None:
             cluster.hasys("drill", "db", "--from-backup", timeout=180)
         assert has_message(cluster.hasys("status"), "postgresql_backup.pgbackrest_failed")
         assert db.sql("select count(*) from t") == ["2"]
+
+
+def run_in_sandbox(db: BackedUpDatabase, *argv: str, feed: str = "") -> str:
+    result = run_client(db.cluster, "n2", "db", "runuser", "-u", "postgres", "--", *argv, feed=feed)
+    result.check_returncode()
+    return result.stdout
+
+
+def query_sandbox(db: BackedUpDatabase, statements: str) -> list[str]:
+    return run_in_sandbox(db, "psql", "-qXtA", "-v", "ON_ERROR_STOP=1", feed=statements).split()
+
+
+def describe_repository(db: BackedUpDatabase, timeline: str) -> dict[Path, int]:
+    """Return the change time of everything except the WAL of the timeline that production keeps archiving."""
+    archived = re.compile(rf"/{timeline}[0-9A-F]{{8}}(/|$)")
+    return {path: time for path, time in change_times(db.repository).items() if not archived.search(str(path))}
+
+
+@pytest.mark.deep
+def test_a_kept_drill_answers_queries_and_changes_neither_production_nor_its_repository() -> None:
+    with backed_up_database(
+        "--full-every", "0s", create_cluster=partial(Cluster, profile="wan"), lab_class=RootDiskLab
+    ) as db:
+        cluster, timeline_query = db.cluster, "select left(pg_walfile_name(pg_current_wal_lsn()), 8)"
+        db.sql("insert into t values (1)")
+        (before,) = db.sql("select now()")
+        db.sql("insert into t values (2)")
+        db.back_up()
+        (timeline,) = db.sql(timeline_query)
+        repository = describe_repository(db, timeline)
+
+        for source, rows in ((["--from-backup"], "12"), (["--time", before], "1"), ([], "1233")):
+            report = json.loads(cluster.hasys("drill", "db", *source, "--for", "1h", "-o", "json", timeout=240))
+            assert cluster.group("db")["sandbox"] == report
+            assert any(step["kind"] == "Backup" for step in report["steps"]) == bool(source)
+            db.sql("insert into t values (3)")  # Production keeps serving, and the copy does not follow.
+            assert query_sandbox(db, "select n from t order by n") == list(rows)
+            assert "COPY public.t" in run_in_sandbox(db, "pg_dump", "--table=t")
+
+            assert query_sandbox(db, timeline_query) != [timeline]
+            assert query_sandbox(db, "show archive_mode") == ["off"]
+            query_sandbox(db, "drop table t; select pg_switch_wal(); checkpoint")
+            run_client(cluster, "n2", "db", "mkdir", "-p", f"{db.repository}/from-the-sandbox").check_returncode()
+
+            cluster.hasys("drill", "db", "--cancel", timeout=120)
+            assert "sandbox" not in cluster.group("db")
+            assert has_message(run_client(cluster, "n2", "db", "true").stderr, "drill_sandbox.none")
+            assert not cluster.machine("n2").run("find", "/var/lib/postgresql", "-name", "*drill")
+            assert describe_repository(db, timeline) == repository
+
+        cluster.wait_redundant("db", timeout=120)
+        cluster.hasys("switchover", "db", timeout=60)
+        assert db.sql("select n from t order by n") == list("12333")
 
 
 @pytest.mark.deep

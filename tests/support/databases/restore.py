@@ -58,10 +58,10 @@ class BackedUpDatabase:
 
 @contextmanager
 def backed_up_database(
-    *schedule: str, create_cluster: Callable[[Lab], Cluster] = Cluster
+    *schedule: str, create_cluster: Callable[[Lab], Cluster] = Cluster, lab_class: type[Lab] = Lab
 ) -> Iterator[BackedUpDatabase]:
     """Yield a redundant database with one backup. ``schedule`` are options of ``hasys postgresql backup setup``."""
-    with lab_or_skip() as lab:
+    with lab_or_skip(lab_class) as lab:
         cluster = create_cluster(lab)
         cluster.start()
         lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
