@@ -24,10 +24,10 @@ def skip_without_systemd() -> Iterator[None]:
         pytest.skip(str(e))
 
 
-def start(cluster: Cluster) -> None:
+def start(cluster: Cluster, *, whole: bool = False) -> None:
     """Power on every machine of a cluster, and run its member as a systemd service."""
     with skip_without_systemd():
-        booted.start(cluster)
+        booted.start(cluster, whole=whole)
 
 
 def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
