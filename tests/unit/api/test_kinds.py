@@ -111,7 +111,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
         # A restore returns a database and the directories to the same time.
-        "reconciler/restores/gate.py", "workflows/restores/",
+        "reconciler/restores/gate.py", "reconciler/restores/stamps.py", "workflows/restores/",
     ),
     "ReplicatedDirectory": (
         "workflows/data/", "cli/commands/protect/backup_offer.py", "reconciler/backups/host.py",
@@ -127,6 +127,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/module/plan_summary.py", "workflows/installation/upgrade.py",
         # A restore replaces the files of directories.
         "reconciler/restores/", "restore/workspace.py", "workflows/restores/planning.py",
+        "workflows/restores/execution.py", "node/restored_data.py",
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
@@ -157,7 +158,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
         "cli/commands/protect/proposal.py",
         # A restore brings back the saved content, and never adapts it to new servers.
-        "node/bare_restore/adaptation.py", "workflows/restores/software.py",
+        "node/bare_restore/adaptation.py", "node/kit/steps.py",
     ),
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
