@@ -168,7 +168,8 @@ def _scan(directory: str, areas: dict[str, Area]) -> tuple[int, int]:
     whole, count, size = _Sampler(DIRECTORY_SAMPLES), 0, 0
     parts: dict[str, _Sampler] = {}
     for entry in walk_files(directory):
-        count, size = count + 1, size + entry.stat(follow_symlinks=False).st_size
+        info = entry.stat(follow_symlinks=False)
+        count, size = count + 1, size + info.st_size // info.st_nlink  # A restore needs that space only once.
         parents = entry.path[len(directory) + 1 :].split("/")[:-1]
         if _VOLATILE_NAMES.isdisjoint(parents):
             whole.add(entry.path)

@@ -130,3 +130,10 @@ def test_survey_with_an_undecodable_name_can_be_stored(group: Group) -> None:
     fill(group.site / os.fsdecode(b"\xc0\xda"), 20)
     group.survey()
     assert dataclass_json.decode(Survey, dataclass_json.encode(group.surveys[0])) == group.surveys[0]
+
+
+def test_data_with_several_names_counts_once(tmp_path: Path) -> None:
+    (tmp_path / "mail").write_bytes(bytes(100))
+    (tmp_path / "copy").hardlink_to(tmp_path / "mail")
+    _, summary = take_survey([str(tmp_path)], 0.0, [])
+    assert (*summary.files.values(), *summary.sizes.values()) == (2, 100)
