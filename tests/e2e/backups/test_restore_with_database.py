@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from hasys.config import LEASE_PORT
 from hasys.lab import database
 from hasys.lab.cluster import application_manifest
 from hasys.lab.shell import until
@@ -105,9 +106,8 @@ def test_site_that_has_received_half_of_a_restore_waits_for_the_administrator(re
     with backed_up_database("--full-every", "0s", create_cluster=two_sites) as db:
         shop, cluster, remote = Shop(db), db.cluster, db.cluster.machine("dr1")
         shop.wait_for_replica("dr1", PRESENT)
-        # In the second case, not even the site's store learns of the restore.
-        ports, mixed = ("5432", "files 1 database 1 2") if received == "files" else ("!= 5432", "files 1 2 database 1")
-        rule = f"iifname != lo tcp sport {ports} drop"
+        port, mixed = (5432, "files 1 database 1 2") if received == "files" else (LEASE_PORT, "files 1 2 database 1")
+        rule = f"tcp sport {port} reject with tcp reset; tcp dport {port} reject with tcp reset"
         remote.run("nft", f"table inet wan {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}")
         cluster.hasys(*shop.restore_command, "--skip=/", timeout=300)
         shop.expect_start(RESTORED)
