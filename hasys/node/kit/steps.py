@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.node_steps.kit_steps import RepairReport
 from hasys.backup.repository import open_repository
 from hasys.config import NodeConfig
@@ -40,7 +41,8 @@ def restore_config_files(config: NodeConfig, group: str, snapshot: str, names: l
     async def run() -> dict[str, int]:
         async with _open(config, group, snapshot) as (_, _, kit), connect(config) as cluster:
             saved = layouts.files(kit.objects) if kit else {}
-            for ref, obj in layouts.layout_of((await cluster.list("ConfigFile", group)).objects).items():
+            for obj in (await cluster.list("ConfigFile", group)).objects:
+                ref = ref_of(obj)
                 if ref.name in names and ref in saved and saved[ref].content != obj.config_file.spec.content:
                     request = api.SaveFileRequest(node=config.name, group=group, name=ref.name, epoch=epoch)
                     request.generation = obj.config_file.metadata.generation
