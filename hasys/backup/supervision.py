@@ -57,7 +57,7 @@ def _run(job: ResticJob, cache: str) -> int:
     if job.view and command == "backup":
         from hasys.backup.mounts import shares_disk
 
-        is_on_own_disk = shares_disk(location, job.view.trees.values())
+        is_on_own_disk = shares_disk(location, (*job.view.uncover, *job.view.trees.values()))
     if cache and command == "check":
         for leftover in Path(cache).glob("restic-check-cache-*"):
             shutil.rmtree(leftover, ignore_errors=True)

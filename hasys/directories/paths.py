@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 METADATA_DIR = ".hasys"
+SPARE_DISK = "/var/lib/hasys/clones"
+"""A file system that is mounted here holds the clones of backups."""
 BACKUP_WORKSPACE = f"{METADATA_DIR}/snapshot"
 """Holds the clone that backups keep, and its index."""
 DRILL_CLONE, DRILL_WORKSPACE = f"{METADATA_DIR}/drill", f"{METADATA_DIR}/drill-index"

@@ -9,8 +9,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from hasys.directories.fs.tree import RESERVED_NAMES
+from hasys.directories.paths import SPARE_DISK
 from hasys.directories.storage.parallel_walk import TreeWalk
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.directory_exclusions import Excluded, Exclusion, child_exclusion, parse_exclusions
 from hasys.model.errors import Refused
@@ -41,6 +42,19 @@ def check_space_for_copy(path: str, size: int, directory: int | None = None) -> 
         )
 
 
+def check_space_for_backup(path: str, size: int, directory: int | None = None) -> None:
+    """Do the same for the clone of a backup, which can move to another disk."""
+    try:
+        check_space_for_copy(path, size, directory)
+    except Refused as error:
+        remedy = msg(
+            "directory_clone.add_space",
+            "enlarge that file system, or mount a local one with enough space at {path}",
+            path=SPARE_DISK,
+        )
+        raise Refused(concat(str(error), "; ", remedy)) from None
+
+
 def is_nearly_full(path: str) -> bool:
     free, total = _measure(path)
     return free < min(total * RESERVED_FRACTION, RESERVED_BYTES) / 2
@@ -67,10 +81,10 @@ def disk_full_error(path: str) -> Refused:
     )
 
 
-def estimate_copy(root: int, exclude: Sequence[str]) -> int:
+def estimate_copy(root: int, exclude: Sequence[str], target: int) -> int:
     """Return the bytes that a copy of a changing directory needs, or 0 if even the whole file system would fit."""
-    free, total = _measure(root)
-    if free > total * (1 + RESERVED_FRACTION) / 2:
+    (free, total), (target_free, target_total) = _measure(root), _measure(target)
+    if total - free + target_total * RESERVED_FRACTION < target_free:
         return 0
     size, lock = 0, threading.Lock()
 

@@ -41,10 +41,10 @@ def supports_reflinks(empty_file: int) -> bool:
 
 
 class FileCopier:
-    """Copies file data within one file system. All methods raise ``OSError``."""
+    """Copies file data. All methods raise ``OSError``."""
 
     def __init__(self, directory: int, has_reflinks: bool, before_step: Callable[[], None]) -> None:
-        """``before_step`` may interrupt a copy with an exception. ``directory`` is any on the file system."""
+        """``before_step`` may interrupt a copy with an exception. ``directory`` is any on the copies' disk."""
         self._directory, self._has_reflinks, self._before_step = directory, has_reflinks, before_step
         self.copied_bytes = 0
         self._is_urgent = False

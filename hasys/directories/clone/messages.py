@@ -42,6 +42,8 @@ class CloneRequest:
     is_backup: bool
     older_worker: WorkerReply | None = None
     """Describes a worker that records no changes, and that only the agent can freeze."""
+    homes: Mapping[str, str] = field(default_factory=dict)
+    """The directory on the spare disk for each path that does not hold its own clone."""
 
     def command(self) -> tuple[str, ...]:
         return sys.executable, "-P", "-m", "hasys.directories.clone", dataclass_json.encode(self).decode()

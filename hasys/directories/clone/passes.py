@@ -69,8 +69,8 @@ class GroupCloner:
     def check_wanted(self) -> None:
         """Raise ``Refused`` if a clone has to be given up."""
         for workspace in (copier.workspace for copier in self._copiers):
-            if disk_space.lacks_space_or_inodes(workspace.source):
-                raise disk_space.disk_full_error(workspace.path)
+            if disk_space.lacks_space_or_inodes(workspace.home):
+                raise disk_space.disk_full_error(workspace.home_path)
             if not workspace.is_wanted():
                 raise Refused(
                     msg(
@@ -83,6 +83,7 @@ class GroupCloner:
 
     def _open_workspaces(self) -> None:
         is_backup, needed = self._request.is_backup, dict[int, int]()
+        check_space = disk_space.check_space_for_backup if is_backup else disk_space.check_space_for_copy
         for group, paths in self._request.groups.items():
             exclusions = self._links[group].request(messages.TAKE, self._changes).exclusions
             for path in paths:
@@ -96,12 +97,13 @@ class GroupCloner:
                         )
                     )
                 # A drill sees this node's excluded files, as the service would after a failover.
-                workspace = Workspace(path, exclusions[path] if is_backup else (), is_backup=is_backup)
+                exclude, home = exclusions[path] if is_backup else (), self._request.homes.get(path, "")
+                workspace = Workspace(path, exclude, is_backup=is_backup, home=home)
                 if workspace.is_new and not workspace.has_reflinks:
-                    device = os.fstat(workspace.source).st_dev
-                    size = disk_space.estimate_copy(workspace.source, workspace.exclude)
+                    device = os.fstat(workspace.home).st_dev
+                    size = disk_space.estimate_copy(workspace.source, exclude, workspace.home)
                     needed[device] = needed.get(device, 0) + size
-                    disk_space.check_space_for_copy(path, needed[device], workspace.source)
+                    check_space(workspace.home_path, needed[device], workspace.home)
                 self._copiers.append(TreeCopier(workspace, self._before_step))
 
     def _close_links(self) -> None:

@@ -95,11 +95,11 @@ class TreeCopier:
 
     def _before_writing(self) -> None:
         self._before_step()
-        if disk_space.lacks_space_or_inodes(self.workspace.source, margin=2):
+        if disk_space.lacks_space_or_inodes(self.workspace.home, margin=2):
             if self.names.has_aside():
                 raise _SpaceNeededError
-            if disk_space.lacks_space_or_inodes(self.workspace.source):
-                raise disk_space.disk_full_error(self.workspace.path)
+            if disk_space.lacks_space_or_inodes(self.workspace.home):
+                raise disk_space.disk_full_error(self.workspace.home_path)
 
     def _is_cloned(self, key: Key) -> bool:
         """Return False for an object whose changes do not matter, because it will be copied as a whole or never."""

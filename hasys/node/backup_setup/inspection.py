@@ -9,8 +9,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from hasys.config import NodeConfig
+from hasys.directories.clone.disk_space import check_space_for_backup
+from hasys.directories.clone.spare_disk import find_spare_disk
 from hasys.directories.paths import METADATA_DIR
-from hasys.drill.disk_space import check_space_for_copy
 from hasys.drill.mariadb.advice import advise_binary_logs
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.model.backup_setup import NodeFacts
@@ -59,17 +60,18 @@ def _advise(config: NodeConfig, directories: list[str]) -> Iterator[str]:
 
 def explain_missing_space(directories: Mapping[str, list[str]]) -> str:
     """Return why the clones of these directories, each with its exclusions, would not fit, or ""."""
-    paths_by_disk = defaultdict(list)
+    paths_by_disk, spare = defaultdict(list), find_spare_disk()
     for path in filter(os.path.isdir, directories):
         for disk in [mount for mount in _list_mounts(path) if not mount.type.startswith("fuse")][-1:]:
-            if disk.type not in _REFLINK_TYPES:
-                paths_by_disk[disk.device].append(path)
+            if spare or disk.type not in _REFLINK_TYPES:
+                paths_by_disk[spare or disk.device].append(path)
     for paths in paths_by_disk.values():
+        target, sources = (spare, paths) if spare else (paths[0], paths[:1])
         with suppress(Refused):  # If a copy of the whole disk fits, no file has to be examined.
-            check_space_for_copy(paths[0], shutil.disk_usage(paths[0]).used)
+            check_space_for_backup(target, sum(shutil.disk_usage(path).used for path in sources))
             continue
         try:
-            check_space_for_copy(paths[0], sum(_measure(path, directories[path]) for path in paths))
+            check_space_for_backup(target, sum(_measure(path, directories[path]) for path in paths))
         except Refused as error:
             return str(error)
     return ""

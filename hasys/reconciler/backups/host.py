@@ -18,7 +18,6 @@ from hasys.backup.errors import RepositoryDamaged, RepositoryLocked
 from hasys.backup.jobs import Summary, SurveyJob, View
 from hasys.backup.repository import open_repository, run_helper
 from hasys.backup.retention import find_latest
-from hasys.directories.clone.location import BACKUP_SUBDIR
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.failure_reason_extraction import best_error_line
@@ -97,15 +96,15 @@ class AgentHost:
         self._require_current_replica(request)
         warnings = await self._collect_metadata()
         async with AsyncExitStack() as stack:
-            paths: tuple[str, ...] = ()
+            view = View({})
             data_time, labels = time.time(), dict(request.labels)
             if self._has_directories():
                 replicas = self._agent.services[DIRECTORY_REPLICAS]
                 clone = await stack.enter_async_context(replicas.clone_for_backup(self._name))
-                paths, data_time = tuple(sorted(clone.paths)), clone.time
+                view, data_time = View(clone.trees, uncover=tuple(clone.trees)), clone.time
                 labels |= {EXCLUDE_LABEL + path: "\n".join(names) for path, names in clone.excluded.items() if names}
                 self._require_current_replica(request)
-            view = View({path: f"{path}/{BACKUP_SUBDIR}" for path in paths}, uncover=paths)
+            paths = tuple(view.trees)
             previous = find_latest(earlier, data_time)
             reference = await self._fetch_surveys([previous.id] if previous else [], "previous")
             if previous and not reference:

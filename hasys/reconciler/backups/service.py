@@ -17,6 +17,7 @@ from anyio import to_thread
 from hasys.api.schema.node_steps.backup_steps import RepositoryInfo, SnapshotPage
 from hasys.backup.errors import RepositoryMissing
 from hasys.backup.repository import cache_directory, open_repository
+from hasys.directories.clone import spare_disk
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import REQUESTED, Snapshot
@@ -25,9 +26,11 @@ from hasys.reconciler.backups.interfaces import BackupRequest
 from hasys.reconciler.backups.schedule import GroupSchedule
 from hasys.reconciler.components import Components
 from hasys.util.waiting import Attempts
+from hasys.v1 import objects_pb2 as pb
 
 T = TypeVar("T")
 SETTINGS_WAIT_SECONDS = 3.0
+SPARE_DISK_SECONDS = 10.0
 CLEANUP_SECONDS, UNUSED_SECONDS = 3600.0, 2 * 86_400.0
 
 
@@ -52,6 +55,7 @@ class BackupService:
     async def run(self) -> None:
         """Remove the caches and the metadata that no group needs any longer, until cancelled."""
         self._follow_specs()
+        self._agent.tasks.start_soon(self._watch_spare_disk)
         while True:
             await anyio.sleep(CLEANUP_SECONDS)
             if self._agent.cache.synced:
@@ -59,6 +63,16 @@ class BackupService:
                 used = {root / "groups" / name for name in self._groups}
                 used |= {cache_directory(config, running.settings[1]) for running in self._groups.values()}
                 await to_thread.run_sync(_remove_unused, root, used, abandon_on_cancel=True)
+
+    async def _watch_spare_disk(self) -> None:
+        """The workers look after only the clones on their own disks."""
+        cache, cluster = self._agent.cache, self._agent.config.cluster
+        while True:
+            await anyio.sleep(SPARE_DISK_SECONDS)
+            if cache.synced:
+                resources = (item for name in self._groups for item in cache.stored_resources(name).values())
+                paths = [item.spec.path for item in resources if isinstance(item, pb.ReplicatedDirectory)]
+                await to_thread.run_sync(spare_disk.remove_unwanted, cluster, paths, abandon_on_cancel=True)
 
     async def back_up(self, group: str, reason: str = REQUESTED, labels: Mapping[str, str] | None = None) -> Snapshot:
         """Back up this node's replica. If the caller is cancelled, the backup continues. Raises ``HasysError``."""

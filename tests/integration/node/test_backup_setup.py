@@ -99,7 +99,7 @@ def test_the_clone_needs_space_only_for_what_is_replicated(config: NodeConfig, t
         if size > 50_000:
             raise Refused("full")
 
-    monkeypatch.setattr(inspection, "check_space_for_copy", check_space)
+    monkeypatch.setattr(inspection, "check_space_for_backup", check_space)
     monkeypatch.setattr(inspection, "_REFLINK_TYPES", ())
     (tmp_path / "cache").write_bytes(os.urandom(100_000))
     for excluded, problem in (([], "full"), (["cache"], "")):

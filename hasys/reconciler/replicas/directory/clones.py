@@ -12,7 +12,7 @@ import anyio
 from anyio.abc import Process
 from anyio.streams.buffered import BufferedByteReceiveStream
 
-from hasys.directories.clone import location, messages
+from hasys.directories.clone import location, messages, spare_disk
 from hasys.directories.clone.messages import CloneFailed, CloneReady, CloneRequest, WorkerReply
 from hasys.directories.control_protocol import MAX_LINE_BYTES, Role, State
 from hasys.model.coded_messages import msg
@@ -27,9 +27,10 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class BackupClone:
-    """The clones of a group, each in :data:`hasys.directories.clone.location.BACKUP_SUBDIR` of its path."""
+    """The clones of a group."""
 
-    paths: tuple[str, ...]
+    trees: Mapping[str, str]
+    """The clone of each replicated directory."""
     time: float
     """When the service had this data, in seconds since the epoch."""
     excluded: Mapping[str, tuple[str, ...]]
@@ -57,15 +58,19 @@ async def clone_for_backup(context: DirectoryContext, worker: WorkerSupervisor) 
         )
     paths = tuple(directory.spec.path for directory in worker.directories())
     older_worker = None if state.records_changes else _describe_older_worker(state)
+    disk = spare_disk.find_spare_disk()
+    homes = {path: spare_disk.home_of(disk, context.local.cluster, path) for path in paths if disk}
+    trees = {path: f"{homes.get(path, path)}/{location.BACKUP_SUBDIR}" for path in sorted(paths)}
+    request = CloneRequest(str(context.local.run_dir), {worker.group: paths}, True, older_worker, homes)
     try:
-        async with _start(CloneRequest(str(context.local.run_dir), {worker.group: paths}, True, older_worker)) as clone:
+        async with _start(request) as clone:
             while (ready := await clone.receive()) is None:
                 await _freeze_older_worker(worker, clone)
             log.debug("%s: %s", worker.group, ready)
             data_time = ready.frozen_at if state.role == Role.WRITING else await _find_data_time(worker, ready)
             with anyio.CancelScope() as scope:
                 context.tasks.start_soon(clone.cancel_on_failure, scope)
-                yield BackupClone(paths, data_time, ready.workers[worker.group].exclusions)
+                yield BackupClone(trees, data_time, ready.workers[worker.group].exclusions)
             if scope.cancelled_caught:
                 raise Refused(clone.failure)
     finally:

@@ -17,7 +17,7 @@ import pytest
 from anyio import to_thread
 
 from hasys.directories import control_protocol
-from hasys.directories.clone import location, messages
+from hasys.directories.clone import location, messages, spare_disk
 from hasys.directories.clone.location import BACKUP_SUBDIR
 from hasys.directories.clone.worker_link import DirectLink
 from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE, RESTORE_MARKER
@@ -197,6 +197,46 @@ def test_write_that_needs_the_space_of_a_clone_succeeds_and_aborts_the_backup(pa
     assert pair.store.replica_set.generation == generation
     with pytest.raises(Refused, match=pattern("drill_sandbox.no_space_for_copy")):
         make_clone(n2)
+
+
+@pytest.fixture
+def spare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Yield the mount point of a spare disk, whose image is not mounted yet."""
+    shell(tmp_path, "mkdir spare; truncate -s 64M spare.img; mkfs.ext4 -q -m 0 spare.img")
+    monkeypatch.setattr(spare_disk, "SPARE_DISK", str(tmp_path / "spare"))
+    yield tmp_path / "spare"
+    shell(tmp_path, "! mountpoint -q spare || umount -l spare")
+
+
+def test_clone_that_does_not_fit_goes_to_the_spare_disk(pair: Environment, spare: Path) -> None:
+    n1, n2 = pair.nodes
+    (n1.path / "large").write_bytes(BLOCK * 36)
+
+    async def back_up() -> Path:
+        async with anyio.create_task_group() as tasks:
+            context: Any = SimpleNamespace(local=SimpleNamespace(run_dir=n2.run_dir, cluster="lab"), tasks=tasks)
+            async with clone_for_backup(context, supervise(n2)) as clone:
+                tree = Path(clone.trees[str(n2.path)])
+        with open_on_disk(n2.path) as replica:
+            assert describe_exactly(tree) == describe_exactly(replica)
+        return tree
+
+    with pytest.raises(ExceptionGroup) as refusal:
+        anyio.run(back_up)
+    assert refusal.group_contains(Refused, match=pattern("directory_clone.add_space"))
+    shell(spare.parent, "mount -o loop spare.img spare")
+    tree = anyio.run(back_up)
+    logo = identify(tree / "site/logo")
+    spare_disk.remove_unwanted("lab", [str(n2.path)])
+    shell(n1.path, "echo new >site/page")
+    assert identify(anyio.run(back_up) / "site/logo") == logo
+
+    spare_disk.remove_unwanted("lab", [])
+    assert not tree.exists()
+    anyio.run(back_up)
+    shell(spare, "! cat /dev/zero >filler")
+    spare_disk.remove_unwanted("lab", [str(n2.path)])
+    assert not tree.exists()
 
 
 def test_older_worker_is_frozen_by_the_agent_and_keeps_no_clone(pair: Environment) -> None:
