@@ -52,7 +52,10 @@ class UnreadableData(RepositoryError):
     """restic could not read a file that it was to back up."""
 
 
-FULL_PATTERN = r"no space left|quota exceeded|Insufficient Storage|minimum free (drive|disk)|SSH_FX_NO_SPACE"
+FULL_PATTERN = (
+    r"no space left|quota exceeded|Insufficient Storage|minimum free (drive|disk)|SSH_FX_NO_SPACE"
+    r"|Write\b.*SSH_FX_FAILURE"  # OpenSSH has no better code for a full disk or quota.
+)
 DENIED_PATTERN = (
     r"permission denied|access denied|Forbidden|Unauthorized|response \(40[13]\)|read-only file system|Access Key Id"
     r"|signature we calculated|Host key verification failed|x509:"

@@ -20,6 +20,7 @@ from anyio import to_thread
 from hasys.backup import access, errors, jobs, layout
 from hasys.backup.errors import RepositoryError, RepositoryLocked, RepositoryMissing, build_error
 from hasys.backup.jobs import ResticJob, SurveyJob, View
+from hasys.backup.reserve import RESERVE_BYTES, Reserve
 from hasys.config import NodeConfig
 from hasys.linux import procfs
 from hasys.model.coded_messages import concat, msg, program_output
@@ -35,6 +36,8 @@ QUERY_RETRIES, TRANSFER_RETRIES = 3, 7
 STALE_LOCK_SECONDS = 30 * 60
 """The age at which restic considers a lock abandoned. A live process renews its lock every five minutes."""
 _TRANSFERS = ("backup", "restore", "check", "forget", "prune")
+_NO_REPACK = "--max-repack-size=0"
+_PRUNE, _REPACK = ("prune", _NO_REPACK), ("prune", f"--max-repack-size={RESERVE_BYTES // 2}")
 _ID = re.compile(r"[0-9a-f]{4,64}")
 _NO_SNAPSHOT = re.compile(r"no matching ID|not a snapshot id|<snapshot/\w+>.*(no such file|not exist)|load snapshot")
 _NO_SFTP_SESSION = re.compile(r"unable to start the sftp session")
@@ -133,6 +136,10 @@ class Repository:
             return True
         return False
 
+    async def reserve_space(self) -> None:
+        """Hold back the space that deleting backups will need once the repository is full."""
+        await Reserve(self.location, self._secrets.absolute()).fill()
+
     async def back_up(self, description: Snapshot, view: View, parent: str = "") -> Snapshot:
         """Store the trees of a view, and return the description with its ID. This needs root.
 
@@ -162,18 +169,31 @@ class Repository:
     async def forget(self, snapshots: Sequence[str], *, repack: bool = True) -> None:
         """Delete snapshots and the data that only they use. Without ``repack``, this needs almost no free space."""
         if snapshots:
-            options = () if repack else ("--max-repack-size=0",)
-            self._check(await self._run_with_lock("forget", "--prune", *options, *map(_check_id, snapshots)))
+            forget = "forget", *map(_check_id, snapshots)
+            await self._maintain((*forget, "--prune", *(() if repack else (_NO_REPACK,))), forget, _PRUNE, _REPACK)
 
     async def prune(self) -> None:
         """Delete the data that failed uploads have left behind."""
-        self._check(await self._run_with_lock("prune", "--max-repack-size=0"))
+        await self._maintain(_PRUNE)
 
     async def check(self, part: int = 1, parts: int = 1) -> None:
         """Check the structure of the repository, and read one of ``parts`` equal parts of its data."""
-        self._check(await self._run_with_lock("check", f"--read-data-subset={part}/{parts}"))
+        await self._maintain(("check", f"--read-data-subset={part}/{parts}"))
 
     # ------------------------------------------------------------ running restic
+    async def _maintain(self, command: Sequence[str], *if_full: Sequence[str]) -> None:
+        """Run a command. If it finds no space, lend the reserve to the commands ``if_full``, or to a second attempt."""
+        with suppress(errors.RepositoryFull):
+            self._check(await self._run_with_lock(*command))
+            return
+        was_reserved = await Reserve(self.location, self._secrets.absolute()).release()
+        try:
+            for arguments in if_full or (command,):
+                self._check(await self._run_with_lock(*arguments))
+        finally:
+            if was_reserved:
+                await self.reserve_space()
+
     async def _run_with_lock(self, *arguments: str, view: View | None = None) -> Result:
         result = await self._run(*arguments, view=view)
         is_locked = result.status and isinstance(errors.classify(self.location, result.stderr), RepositoryLocked)

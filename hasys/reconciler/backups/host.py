@@ -16,6 +16,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.backup import jobs
 from hasys.backup.errors import RepositoryDamaged, RepositoryLocked
 from hasys.backup.jobs import Summary, SurveyJob, View
+from hasys.backup.mounts import shares_disk
 from hasys.backup.repository import open_repository, run_helper
 from hasys.backup.retention import find_latest
 from hasys.model.coded_messages import msg
@@ -202,6 +203,10 @@ class AgentHost:
 
     async def _upload(self, description: Snapshot, view: View, earlier: Sequence[Snapshot]) -> Snapshot:
         view = replace(view, trees={**view.trees, METADATA_PATH: str(self._directory / "metadata")})
+        # On the disks of the group, a backup leaves space free anyway.
+        is_on_own_disk = shares_disk(self.repository.location, (*view.uncover, *view.trees.values()))
+        if not (self.group.spec.backup.append_only or is_on_own_disk):
+            await self.repository.reserve_space()
         # Only this node's snapshots have the inodes of its clone.
         parent = next((item.id for item in reversed(earlier) if item.node == self.node), "")
         wait = SCHEDULED_LOCK_WAIT_SECONDS if description.reason == SCHEDULED else REQUESTED_LOCK_WAIT_SECONDS

@@ -6,12 +6,13 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from hasys.backup import errors
+from hasys.backup import errors, reserve
 from hasys.backup import repository as repository_module
 from hasys.backup.jobs import MIXED_DATA, SurveyJob, View
 from hasys.backup.repository import Repository, run_helper
@@ -19,6 +20,7 @@ from hasys.directories.paths import RESTORE_MARKER
 from hasys.model.errors import NotFound
 from hasys.model.snapshots import METADATA_PATH, Snapshot
 from tests.support.backups.repositories import connect, create_repository, leave_lock, plain_restic
+from tests.support.backups.servers import sftp_server
 from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -117,6 +119,36 @@ async def test_full_repository_can_be_read_and_emptied(site: Site, small_disk: P
     assert await repository.snapshots() == [first]
     await repository.forget([first.id], repack=False)
     await site.back_up(repository)
+
+
+@pytest.mark.parametrize("kind", ["directory", pytest.param("sftp", marks=pytest.mark.deep)])
+async def test_repository_without_a_free_byte_can_be_emptied(
+    site: Site, small_disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    monkeypatch.setattr(reserve, "RESERVE_BYTES", 100_000)
+    storage = create_repository(small_disk / "kim's 백업-1.0")
+    with sftp_server(tmp_path) if kind == "sftp" else nullcontext((f"{tmp_path}/served", {})) as (location, files):
+        repository = connect(location.replace(f"{tmp_path}/served", str(storage)), tmp_path / "other", files)
+        await repository.reserve_space()
+        written = (storage / reserve.FILE_NAME).read_bytes()
+        await repository.reserve_space()
+        assert (storage / reserve.FILE_NAME).read_bytes() == written
+        (site.clone / "large").write_bytes(os.urandom(1_000_000))
+        old = await site.back_up(repository)
+        (site.clone / "large").unlink()  # The old pack still holds the other files.
+        kept = await site.back_up(repository)
+        with suppress(OSError):
+            (small_disk / "filler").write_bytes(bytes(2 << 20))
+        (site.clone / "large").write_bytes(os.urandom(500_000))
+        with pytest.raises(errors.RepositoryFull):
+            await site.back_up(repository)
+
+        await repository.check()
+        await repository.forget([old.id])
+
+        assert (storage / reserve.FILE_NAME).stat().st_size == 100_000
+        assert [kept, await site.back_up(repository)] in ((found := await repository.snapshots()), found[::-1])
+        await repository.check()
 
 
 async def test_repository_does_not_fill_the_disk_of_the_data(site: Site, small_disk: Path, tmp_path: Path) -> None:
