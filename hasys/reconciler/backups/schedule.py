@@ -33,6 +33,8 @@ SETTLE_SECONDS = 30.0
 FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS = 60.0, 1800.0
 MAINTENANCE_SECONDS, FIRST_MAINTENANCE_SECONDS = 86_400, 1800
 LOCKED_RETRY_SECONDS, FAILED_RETRY_SECONDS = 420.0, 6 * 3600.0
+FIRST_BACKUP_SECONDS = 86_400
+"""How long the first backup, which uploads everything, may take before it counts as hung."""
 CHECK_PARTS = 30
 """Each daily check reads one part of the data."""
 LISTED_BACKUPS, LISTED_MASS_CHANGES = 24, 4
@@ -56,10 +58,12 @@ class GroupSchedule:
         self._known_ids: set[str] = set()
         self._duty, self._keep = Duty.NONE, host.group.spec.backup.keep.seconds
         self._failures, self._has_alerted, self._alerted_mass_change = 0, False, ""
+        self._patience = 1
+        """Grows with each abandoned backup, so that one that is merely slow is completed in the end."""
         # These are on the monotonic clock.
         self._duty_since = self._watched_since = self._last_backup_at = anyio.current_time()
         self._retry_at = self._maintain_at = -math.inf
-        self._locked_since = math.inf
+        self._locked_since = self._working_since = self._stored_running_since = math.inf
 
     async def run(self) -> None:
         """Follow the schedule until cancelled. The alerts do not depend on work that may hang."""
@@ -101,7 +105,7 @@ class GroupSchedule:
     async def _work(self) -> None:
         while True:
             await anyio.sleep(POLL_SECONDS)
-            self._scheduled_work = anyio.CancelScope()
+            self._scheduled_work, self._working_since = anyio.CancelScope(), anyio.current_time()
             with self._scheduled_work, suppress(HasysError):  # The status and the events have the error.
                 if self._may_work() and self._is_backup_wanted():
                     await self._back_up(BackupRequest())
@@ -112,10 +116,15 @@ class GroupSchedule:
         stored, now = current_status(self._host.group), anyio.current_time()
         if self._stored is None or (stored != self._stored and stored.node != self._host.node):
             is_running = self._stored is not None and self._status.running
+            if is_running and self._is_hung(self._working_since) and stored.backups[-1:] != self._status.backups[-1:]:
+                self._scheduled_work.cancel()  # Another node has taken the backup. The next attempt here may succeed.
+                self._patience *= 2
             self._status.CopyFrom(stored)
             self._status.running, self._own = is_running, None
+            self._is_unreported |= is_running and not stored.running  # The other node's report has erased the flag.
             self._note_backups([info.id for info in stored.backups])
         self._stored = stored
+        self._stored_running_since = min(self._stored_running_since, now) if stored.running else math.inf
         if (duty := self._host.find_duty()) is not self._duty:
             self._duty, self._duty_since = duty, now
         if duty is Duty.NONE or not self._every:
@@ -158,11 +167,18 @@ class GroupSchedule:
             and not self._host.find_obstacle()
         )
 
+    def _is_hung(self, since: float) -> bool:
+        """Return whether a backup has run for so long that a second one is worth the load on the Active."""
+        limit = 2 * grace_seconds(self._host.group.spec.backup) if self._status.backups else FIRST_BACKUP_SECONDS
+        return anyio.current_time() - since > limit * self._patience
+
     def _is_backup_wanted(self) -> bool:
         if not self._every or self._seconds_late() < 0 or anyio.current_time() < self._retry_at:
             return False
-        if self._duty is Duty.FALLBACK and self._stored is not None and not self._stored.running:
-            late = min(self._seconds_late(), anyio.current_time() - self._watched_since)
+        if self._duty is Duty.FALLBACK and self._stored is not None:
+            if self._stored.running:
+                return self._is_hung(max(self._stored_running_since, self._last_backup_at))
+            late = min(self._seconds_late(), anyio.current_time() - max(self._watched_since, self._last_backup_at))
             return bool(self._stored.failure) or late > grace_seconds(self._host.group.spec.backup) / 2
         return self._duty is Duty.FIRST
 

@@ -165,6 +165,21 @@ async def test_active_stands_in_for_a_standby_that_fails(world: World) -> None:
     assert "no restic" in world.group.status.backup.notes
 
 
+@pytest.mark.parametrize(("later_duration", "nodes"), [(1e9, ["n1", "n1"]), (100, ["n1", "n2", "n2", "n2"])])
+async def test_active_stands_in_for_a_standby_that_hangs(world: World, later_duration: float, nodes: list[str]) -> None:
+    await world.run(0.5)
+    world.standby.duration = 1e9
+    assert await world.run(6.2, lambda: setattr(world.standby, "duration", later_duration)) == nodes
+    assert world.events[:3] == [COMPLETED, OVERDUE, COMPLETED]
+
+
+@pytest.mark.parametrize(("earlier_hours", "duration"), [(0, 5 * HOUR), (0.5, 1.5 * HOUR)])
+async def test_slow_standby_keeps_its_duty(world: World, earlier_hours: float, duration: float) -> None:
+    await world.run(earlier_hours)
+    world.standby.duration = duration
+    assert set(await world.run(6)) == {"n2"}
+
+
 async def test_outage_raises_each_alert_once_and_ends_it(world: World) -> None:
     await world.run(0.5)
     world.fail_with(errors.RepositoryUnreachable("down"))
