@@ -3087,6 +3087,7 @@ class GroupBackupView(_message.Message):
     NOT_COVERED_FIELD_NUMBER: _builtins.int
     DIRECTORIES_FIELD_NUMBER: _builtins.int
     RECENT_CHANGES_FIELD_NUMBER: _builtins.int
+    UNRECORDED_FIELD_NUMBER: _builtins.int
     overdue: _builtins.bool
     """A scheduled backup is late. Unlike status.overdue, this needs no report of a node."""
     @_builtins.property
@@ -3105,6 +3106,10 @@ class GroupBackupView(_message.Message):
     def recent_changes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The IDs of the backups that found a recent mass change that no restore has undone, oldest first."""
 
+    @_builtins.property
+    def unrecorded(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Event]:
+        """Without a majority: the latest events about backups that this node could not record."""
+
     def __init__(
         self,
         *,
@@ -3114,10 +3119,11 @@ class GroupBackupView(_message.Message):
         not_covered: _abc.Iterable[_builtins.str] | None = ...,
         directories: _abc.Iterable[_builtins.str] | None = ...,
         recent_changes: _abc.Iterable[_builtins.str] | None = ...,
+        unrecorded: _abc.Iterable[_objects_pb2.Event] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "not_covered", b"not_covered", "overdue", b"overdue", "recent_changes", b"recent_changes", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "not_covered", b"not_covered", "overdue", b"overdue", "recent_changes", b"recent_changes", "spec", b"spec", "status", b"status", "unrecorded", b"unrecorded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

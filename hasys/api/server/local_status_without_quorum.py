@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from google.protobuf.message import DecodeError
+
 from hasys.config import NodeConfig
 from hasys.guard import json_fields, protocol
 from hasys.model.coded_messages import encode_codes, msg
@@ -70,6 +72,7 @@ class LocalGroupStatusReader:
         for group in status.groups:
             if (held_group := held.get(group.name)) is not None:
                 group.held_by, group.forced = self._config.name, held_group.forced
+                add_local_backups(self._config.run_dir, group)
                 if held_group.since is not None:
                     group.held_for.FromMilliseconds(round((time.monotonic() - held_group.since) * 1000))
 
@@ -92,6 +95,19 @@ class LocalGroupStatusReader:
                     self._held = None
                 self._queried_at = clock()
             return self._held
+
+
+def add_local_backups(run_dir: Path, group: api.GroupView) -> None:
+    """Replace the stored state of a group's backups with the newer one that the agent could not report."""
+    try:
+        local = api.GroupBackupView.FromString(group_state_files.backup_file(run_dir, group.name).read_bytes())
+    except (OSError, DecodeError):
+        return
+    group.backup.spec.CopyFrom(local.spec)
+    group.backup.status.CopyFrom(local.status)
+    group.backup.overdue = local.status.overdue
+    group.backup.recent_changes[:] = local.recent_changes
+    group.backup.unrecorded.extend(local.unrecorded)
 
 
 async def _query_guard_status(socket: Path) -> dict[str, Any]:

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import logging
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -35,6 +36,7 @@ from hasys.manager.notifications.rules import is_silence_expired, select_contact
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.stale_incident_detection import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
+from hasys.manager.notifications.unrecorded_events import UnrecordedEvents
 from hasys.manager.outages.tracker import Reachability
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import concat, msg
@@ -98,6 +100,7 @@ class Dispatcher:
         self._send = send
         self._tasks: set[asyncio.Task[None]] = set()
         self._monitors: dict[str, ConditionMonitor] = {}
+        self._unrecorded: dict[str, UnrecordedEvents] = defaultdict(UnrecordedEvents)
         self._members: dict[str, set[str]] = {}
         store.on_event = self._forward_event
         self._next_heartbeat: dict[str, float] = {}
@@ -115,6 +118,7 @@ class Dispatcher:
         Errors are only logged, because they must not count as errors of the cluster.
         """
         try:
+            events = [event for event in events if not self._unrecorded[cluster.id].was_taken(event)]
             self.store.add_events(cluster.id, cluster.name, events, self.clock(), cluster.clock_skew)
         except Exception:
             log.exception("notifications: cannot process the events of %s", cluster.name)
@@ -258,6 +262,7 @@ class Dispatcher:
         for removed in store.cursors.keys() - clusters.keys():
             store.delete_cluster(removed)
             self._monitors.pop(removed, None)
+            self._unrecorded.pop(removed, None)
             self._members.pop(removed, None)
         for cluster in clusters.values():
             store.ensure_cursor(cluster.id, now)
@@ -271,6 +276,10 @@ class Dispatcher:
                 store.save_cursor(cluster.id)
                 if self.history is not None:
                     self.history.on_observation(cluster.id, event)
+            statuses = cluster.outages.recent_responses().values() if cluster.outages.is_quorum_lost else ()
+            for event in self._unrecorded[cluster.id].take_new(statuses, now + cluster.clock_skew):
+                age = now + cluster.clock_skew - event.time.seconds
+                store.add_event_to_incident(cluster.id, cluster.name, event, age, now)
 
     def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
         """Select the entries that this process sends now, and discard those that another process has sent.

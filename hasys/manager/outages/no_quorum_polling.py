@@ -64,6 +64,8 @@ def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusRe
         if (view := held.get(group.name)) is not None:
             group.held_by, group.forced = view.held_by, view.forced
             group.active, group.phase = view.held_by, Phase.DEGRADED.value
+            if view.HasField("backup"):
+                group.backup.CopyFrom(view.backup)
             set_prose(group, reason=describe_serving_without_quorum(group.name, view.held_by, forced=view.forced))
     for name, nodes in _simultaneous_holders(responses).items():
         for group in merged.groups:

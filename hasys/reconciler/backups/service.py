@@ -21,7 +21,7 @@ from hasys.directories.clone import spare_disk
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import REQUESTED, Snapshot
-from hasys.reconciler.backups.host import AgentHost, identify_settings, state_directory
+from hasys.reconciler.backups.host import AgentHost, identify_settings, state_directory, withdraw_local_status
 from hasys.reconciler.backups.interfaces import BackupRequest
 from hasys.reconciler.backups.schedule import GroupSchedule
 from hasys.reconciler.components import Components
@@ -127,7 +127,9 @@ class BackupService:
             if wanted.get(name) != running.settings:
                 for scope in self._groups.pop(name).scopes:
                     scope.cancel()
+                withdraw_local_status(self._agent, name)
         for name in wanted.keys() - self._groups.keys():
+            withdraw_local_status(self._agent, name)
             running = _Running(wanted[name], GroupSchedule(AgentHost(self._agent, cache.groups[name])))
             self._groups[name] = running
             self._start(running, running.schedule.run)

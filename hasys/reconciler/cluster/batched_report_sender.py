@@ -125,6 +125,10 @@ class Reporter(ChangeSender):
         self._events.append((anyio.current_time(), event))
         self.schedule_send()
 
+    def list_unsent_events(self, ref: Ref) -> list[pb.Event]:
+        """Return the queued events about an object, oldest first. They must not be modified."""
+        return [event for _, event in self._events if event.regarding == ref.key()]
+
     def _admit_rate_limited_event(self, reason: str, ref: Ref) -> bool:
         """Count a rate-limited event, and return False if it exceeds the limit."""
         now, times = (

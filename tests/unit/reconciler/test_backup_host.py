@@ -5,15 +5,19 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from hasys.model.errors import Refused
+from hasys.api.server.local_status_without_quorum import add_local_backups
+from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import Phase
 from hasys.reconciler.backups.host import AgentHost
 from hasys.reconciler.backups.interfaces import BackupRequest, Duty
+from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import pattern
 
@@ -63,3 +67,21 @@ def test_duties(state: dict[str, Any], duties: list[Duty]) -> None:
 async def test_doubtful_replica_is_not_backed_up(state: dict[str, Any], code: str) -> None:
     with pytest.raises(Refused, match=pattern(code)):
         await host_on("n2", **state).take_snapshot(BackupRequest(), [], lambda *_: None)
+
+
+@pytest.mark.anyio
+async def test_status_has_what_cannot_be_reported(tmp_path: Path) -> None:
+    host, store = host_on("n1", has_leader=False), AsyncMock()
+    agent: Any = host._agent
+    agent.config.run_dir, agent.store, agent.reporter = tmp_path, store, Reporter(store, "n1")
+    store.report_backups.side_effect = [Unavailable(), None]
+    host.record_event("GroupBackupFailed", "full")
+    with pytest.raises(Unavailable):
+        await host.report(pb.GroupBackupStatus(failure="full"))
+    add_local_backups(tmp_path, view := api.GroupView(name="web", backup={"overdue": True}))
+    assert (view.backup.status.failure, view.backup.overdue) == ("full", False)
+    assert [event.reason for event in view.backup.unrecorded] == ["GroupBackupFailed"]
+
+    await host.report(pb.GroupBackupStatus(failure="full"))
+    add_local_backups(tmp_path, view := api.GroupView(name="web"))
+    assert not view.HasField("backup")

@@ -61,6 +61,24 @@ async def test_group_restart_in_same_epoch_is_part_of_recovery_message(harness: 
     assert harness.take_subjects() == [LOST, RESTORED]
 
 
+async def test_backup_alert_of_a_lone_survivor_is_sent_once(harness: NotificationHarness) -> None:
+    status = harness.clusters[0].status = without_majority("n2", held=True)
+    await harness.advance(20)
+    harness.take_subjects()
+    alert = event("MassChangeDetected", harness.now)
+    status.groups[0].backup.unrecorded.append(alert)
+    await harness.advance(310)
+    (subject,) = harness.take_subjects()
+    assert subject.startswith("[Critical] unusually many files of web")
+    await _recover(harness)
+    await harness.publish(alert)
+    await harness.advance(10)
+    assert harness.take_subjects() == [RESTORED]
+    await harness.publish(event("MassChangeDetected", harness.now))
+    await harness.advance(310)
+    assert len(harness.take_subjects()) == 1
+
+
 async def test_leader_election_raises_no_alert(harness: NotificationHarness) -> None:
     harness.clusters[0].status = without_majority("n2")
     await harness.advance(5)
