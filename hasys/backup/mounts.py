@@ -36,10 +36,11 @@ def enter_view(view: View, needed: Iterable[str]) -> None:
     for path in view.uncover:
         standby_read_only_mount.unmount_in_namespace(path)
     kept += map(os.path.realpath, view.trees.values())
-    for mount in reversed(read_mounts()):
+    # Parents go first, because the path to a mount below a share that hangs cannot be followed.
+    for mount in sorted(read_mounts(), key=lambda mount: len(mount.point)):
         is_system = any(map(Path(mount.point).is_relative_to, _SYSTEM_TREES))
         if not is_system and not any(Path(path).is_relative_to(mount.point) for path in kept):
-            with suppress(OSError):  # Another mount covers it.
+            with suppress(OSError):  # Another mount covers it, or it went with its parent.
                 call_libc("umount2", os.fsencode(mount.point), _DETACH)
     sources = {path: os.open(source, os.O_PATH | os.O_DIRECTORY) for path, source in view.trees.items()}
     if view.is_target:
