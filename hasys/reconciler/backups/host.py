@@ -47,6 +47,11 @@ def state_directory(agent: Components) -> Path:
     return agent.config.data_dir.absolute() / "backups"
 
 
+def list_directories(agent: Components, group: str) -> list[str]:
+    resources = agent.cache.stored_resources(group).values()
+    return [resource.spec.path for resource in resources if isinstance(resource, pb.ReplicatedDirectory)]
+
+
 class AgentHost:
     """The :class:`BackupHost` of the agent."""
 
@@ -160,8 +165,7 @@ class AgentHost:
         return self._agent.groups[self._name].local_phase is Phase.STOPPED
 
     def _has_directories(self) -> bool:
-        resources = self._agent.cache.stored_resources(self._name).values()
-        return any(isinstance(resource, pb.ReplicatedDirectory) for resource in resources)
+        return bool(list_directories(self._agent, self._name))
 
     def _require_current_replica(self, request: BackupRequest) -> None:
         if request.reason != UNDO and (obstacle := self.find_obstacle()):

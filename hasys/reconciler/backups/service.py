@@ -21,12 +21,17 @@ from hasys.directories.clone import spare_disk
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import REQUESTED, Snapshot
-from hasys.reconciler.backups.host import AgentHost, identify_settings, state_directory, withdraw_local_status
+from hasys.reconciler.backups.host import (
+    AgentHost,
+    identify_settings,
+    list_directories,
+    state_directory,
+    withdraw_local_status,
+)
 from hasys.reconciler.backups.interfaces import BackupRequest
 from hasys.reconciler.backups.schedule import GroupSchedule
 from hasys.reconciler.components import Components
 from hasys.util.waiting import Attempts
-from hasys.v1 import objects_pb2 as pb
 
 T = TypeVar("T")
 SETTINGS_WAIT_SECONDS = 3.0
@@ -70,8 +75,7 @@ class BackupService:
         while True:
             await anyio.sleep(SPARE_DISK_SECONDS)
             if cache.synced:
-                resources = (item for name in self._groups for item in cache.stored_resources(name).values())
-                paths = [item.spec.path for item in resources if isinstance(item, pb.ReplicatedDirectory)]
+                paths = [path for name in self._groups for path in list_directories(self._agent, name)]
                 await to_thread.run_sync(spare_disk.remove_unwanted, cluster, paths, abandon_on_cancel=True)
 
     async def back_up(self, group: str, reason: str = REQUESTED, labels: Mapping[str, str] | None = None) -> Snapshot:
