@@ -332,10 +332,10 @@ class GroupSchedule:
     def _show(self, snapshots: Sequence[Snapshot]) -> None:
         self._own = self._select_own(snapshots)
         shown = {item.id for item in (*snapshots[:1], *snapshots[-LISTED_BACKUPS:])}
-        # With the last restore and the start of a long change, the status gives the same verdict as the repository.
-        shown.update([item.id for item in self._own if item.reason == UNDO][-1:])
+        # With the start of a long change, the status gives the same verdict as the repository.
+        restored = self._host.group.status.restore.undo_time.seconds
         changes = [item for item in snapshots if item.mass_changes][-LISTED_MASS_CHANGES:]
-        for item in (*find_mass_change(self._own).found_in[:1], *changes):
+        for item in (*find_mass_change(self._own, restored).found_in[:1], *changes):
             shown |= {item.id, item.last_intact}
         del self._status.backups[:]
         owner = owner_of(self._host.group)
