@@ -112,7 +112,8 @@ _SUMMARIES = {
     ),
     RepositoryDamaged: msg(
         "restic.damaged",
-        "the repository is damaged; examine it with 'restic check --read-data', and back up to a new one meanwhile",
+        "the repository is damaged; examine it with 'restic check --read-data', and back up to a new one meanwhile. "
+        "If only an index is damaged, 'restic rebuild-index' repairs it",
     ),
     UnreadableData: msg("restic.unreadable_data", "cannot read all of the group's files; check the disk of this node"),
 }
