@@ -213,6 +213,7 @@ def test_clone_that_does_not_fit_goes_to_the_spare_disk(pair: Environment, spare
     (n1.path / "large").write_bytes(BLOCK * 36)
 
     async def back_up() -> Path:
+        pair.assert_identical()  # Otherwise the exact times of written files may arrive after the clone.
         async with anyio.create_task_group() as tasks:
             context: Any = SimpleNamespace(local=SimpleNamespace(run_dir=n2.run_dir, cluster="lab"), tasks=tasks)
             async with clone_for_backup(context, supervise(n2)) as clone:
