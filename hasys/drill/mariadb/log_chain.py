@@ -65,6 +65,7 @@ class LogChain:
         self._reached = int(base.time)
         self.transactions = self.first_replayed = self.last_commit = self._last_event = self._last_time = 0
         self.changes_non_transactional_tables = False
+        self.errors: list[int] = []
         self.false_time = 0
         """The time of the entry that ended the replay, if its file was last written before that time, or 0."""
         self.stopped_at = 0
@@ -192,6 +193,7 @@ class LogChain:
             self._output.truncate(self._output.seek(size))
             raise
         self.transactions += 1
+        self.errors += entry.errors
         self.first_replayed = self.first_replayed or entry.time
         self.changes_non_transactional_tables |= entry.changes_non_transactional_table
 

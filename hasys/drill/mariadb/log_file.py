@@ -26,6 +26,7 @@ _HEADER = struct.Struct("<IBIIIH")
 _FLAGS_OFFSET, _IN_USE = 17, 1
 """The server clears this flag of the first event when it closes the file. The checksum never includes it."""
 _STANDALONE, _TRANSACTIONAL, _DDL = 1, 4, 32
+_UNKNOWN_TABLE = 1051
 _CHECKSUM_BYTES = 4
 _CHUNK_BYTES = 1 << 20
 
@@ -38,6 +39,7 @@ class EventType(IntEnum):
     ROTATE = 4
     FORMAT = 15
     XID = 16
+    LOAD_QUERY = 18
     XA_PREPARE = 38
     CHECKPOINT = 161
     GTID = 162
@@ -82,6 +84,8 @@ class Entry:
     """The replication domain and the server's ID, if this is a transaction."""
     sequence: int = 0
     changes_non_transactional_table: bool = False
+    errors: tuple[int, ...] = ()
+    """The error codes that a replay may cause. A statement is logged if it changes something before it fails."""
 
 
 class _Event(NamedTuple):
@@ -149,20 +153,22 @@ class LogFile:
         if event.type != EventType.GTID:  # This includes the event with which the server reports lost changes.
             raise self._damaged(start)
         sequence, domain, flags = self._unpack("<QIB", event)
-        origin, time = (domain, event.server), event.time
+        origin, time, errors = (domain, event.server), event.time, list[int]()
         while event := self._read_event(event.end):
             if event.type == EventType.GTID:
                 raise self._damaged(start)
             is_last = event.type in (EventType.XID, EventType.XA_PREPARE)
-            if event.type in (EventType.QUERY, EventType.COMPRESSED_QUERY):
-                _, took, schema_bytes, _, status_bytes = self._unpack("<IiBHH", event)
+            if event.type in (EventType.QUERY, EventType.COMPRESSED_QUERY, EventType.LOAD_QUERY):
+                _, took, schema_bytes, error, status_bytes = self._unpack("<IiBHH", event)
                 ended = event.time + took  # An event has the time at which its statement began, or SET TIMESTAMP.
                 time = ended if took < 0 else max(time, ended)
                 statement = event.body[14 + schema_bytes + status_bytes :]
+                if error or statement.startswith(b"DROP TABLE"):  # That is logged as a success if any table existed.
+                    errors.append(error or _UNKNOWN_TABLE)
                 is_last = bool(flags & _STANDALONE) or statement in (b"COMMIT", b"ROLLBACK")
             if is_last:
                 is_unprotected = not flags & (_STANDALONE | _TRANSACTIONAL | _DDL)
-                return Entry(start, event.end, time, event.type, origin, sequence, is_unprotected)
+                return Entry(start, event.end, time, event.type, origin, sequence, is_unprotected, tuple(errors))
         return None
 
     def _read_required(self, position: int, expected: EventType) -> _Event:

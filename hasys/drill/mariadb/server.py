@@ -6,6 +6,8 @@ import os
 import re
 import secrets
 import shlex
+from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.drill.mariadb.instances import ENVIRONMENT, QUERY_TIMEOUT_SECONDS, Instance, defaults_argument
@@ -32,6 +34,7 @@ _OVERRIDES = (
     *("--read-only=OFF", "--max-allowed-packet=1G", "--max-statement-time=0", "--secure-timestamp=NO"),
     *("--local-infile=ON", "--log-bin-trust-function-creators=ON", "--gtid-strict-mode=OFF"),
     *("--innodb-lock-wait-timeout=86400", "--wait-timeout=86400", "--myisam-recover-options=BACKUP,FORCE"),
+    "--loose-sql-safe-updates=OFF",
     # The real server needs its memory, and the files are synced once at the end.
     *("--innodb-buffer-pool-size=256M", "--skip-large-pages", "--skip-memlock", "--innodb-fast-shutdown=1"),
     *("--innodb-buffer-pool-load-at-startup=OFF", "--innodb-buffer-pool-dump-at-shutdown=OFF"),
@@ -43,6 +46,11 @@ CREATE OR REPLACE USER {user}@localhost IDENTIFIED BY '{password}';
 GRANT ALL ON *.* TO {user}@localhost WITH GRANT OPTION;
 GRANT PROXY ON ''@'%' TO {user}@localhost WITH GRANT OPTION;
 """
+_BEGIN = """SET GLOBAL slave_exec_mode = IF(EXISTS(
+SELECT 1 FROM information_schema.tables WHERE engine = 'MEMORY' AND table_schema != 'information_schema'
+), 'IDEMPOTENT', 'STRICT');
+"""
+"""No backup has the rows of a MEMORY table, so logged changes to them cannot be applied."""
 _FINISH = """SET sql_log_bin = 0, sql_mode = '', autocommit = 1;
 UPDATE IGNORE mysql.roles_mapping SET User = 'root' WHERE User = '{user}';
 DROP USER IF EXISTS {user}@localhost;
@@ -51,13 +59,17 @@ SHUTDOWN;
 """The account administers the roles that it has created. Without a successor, nobody could grant them."""
 _COMMITTED = re.compile(r"InnoDB: Last binlog file '(.+)', position (\d+)")
 _PREPARED = re.compile(r"Found (\d+) prepared transaction\(s\) in InnoDB")
+_CLIENT_ERROR = re.compile(r"^ERROR ?(\d*).*", re.MULTILINE)
 _SERIES = re.compile(r"\d+\.\d+")
 
 
-def replay(instance: Instance, name: LogName, start: int, transactions: Path, work: Path) -> None:
+def replay(
+    instance: Instance, name: LogName, start: int, transactions: Path, work: Path, errors: Sequence[int] = ()
+) -> None:
     """Apply a file of transactions, which follow the position ``start`` in the database's newest log ``name``.
 
-    ``work`` is an empty directory with a short path. Raises ``Refused`` or ``OSError``.
+    ``work`` is an empty directory with a short path. ``errors`` has the codes with which the statements failed
+    originally. Raises ``Refused`` or ``OSError``.
     """
     logs = LogDirectory(instance.log_directory, 0)
     _check_version(logs, name)
@@ -85,9 +97,11 @@ def replay(instance: Instance, name: LogName, start: int, transactions: Path, wo
             "--skip-reconnect",
             "--local-infile",
             "--max-allowed-packet=1G",
+            *["--force"] * bool(errors),
         ]
         # One session does everything, because the transactions may use temporary tables or replace all accounts.
-        script = f"{{ {shlex.join([*decode, str(transactions)])} && cat; }} | {shlex.join(apply)} >/dev/null"
+        statements = f"echo {shlex.quote(_BEGIN)} && {shlex.join([*decode, str(transactions)])} && cat"
+        script = f"{{ {statements}; }} | {shlex.join(apply)} >/dev/null"
         with commands.Process(
             ["bash", "-o", "pipefail", "-c", script],
             timeout=commands.NO_TIMEOUT,
@@ -95,10 +109,20 @@ def replay(instance: Instance, name: LogName, start: int, transactions: Path, wo
             environment=environment,
         ) as session:
             result = wait_while_working(session.poll, logs)
+        check_errors(result.stderr, errors)
         if result.status:
             raise _failed(result.stderr)
         if wait_while_working(server.poll, logs).status:
             raise _failed(_read_server_log(work))
+
+
+def check_errors(client_output: str, expected: Sequence[int]) -> None:
+    """Raise ``Refused`` if the client has reported an error that the original statements did not have."""
+    remaining = Counter(map(str, expected))
+    for match in _CLIENT_ERROR.finditer(client_output):
+        remaining[match[1]] -= 1
+        if remaining[match[1]] < 0:
+            raise _failed(match[0])
 
 
 def check_position(logs: LogDirectory, name: LogName, start: int, server_log: str, *, syncs_commits: bool) -> None:

@@ -23,7 +23,7 @@ from hasys.drill.mariadb.advice import advise_binary_logs
 from hasys.drill.mariadb.instances import ENVIRONMENT, read_instance
 from hasys.drill.mariadb.log_chain import HISTORY_MARK, LogChain, LogDirectory
 from hasys.drill.mariadb.log_file import LogName
-from hasys.drill.mariadb.server import check_position, replay
+from hasys.drill.mariadb.server import check_errors, check_position, replay
 from hasys.linux.procfs import process_tree
 from hasys.model.errors import Refused
 from hasys.model.snapshots import Snapshot
@@ -52,10 +52,17 @@ insert into t (n) select n from scratch;
 create user clerk identified by 'x'; create role auditor; grant select on d.* to auditor; grant auditor to clerk;
 create procedure p() select /* kept */ 1;
 create event e on schedule every 1 second do delete from t;
-create table m (n int) engine=myisam; insert into m values (1);
+create table m (n int unique) engine=myisam; insert into m values (1);
 xa start 'a'; insert into t values (3, '한글 \\\\! true'); xa end 'a'; xa prepare 'a'; xa commit 'a';
 load data local infile '/etc/passwd' into table t (text);
 set binlog_format = row; begin; insert into t values (4, uuid()); update t set n = n + 10; commit;
+update sessions set n = 2; delete from sessions;
+"""
+PARTLY_FAILING = """create user temp; drop user temp, absent;
+create user kept, clerk;
+create table d.temp (n int); drop table d.temp, d.absent;
+create view d.temp as select 1; drop view d.temp, d.absent;
+insert d.m values (2), (1);
 """
 CONTENT = """select * from d.t order by 1, 2; select * from d.m; select user from mysql.global_priv order by 1;
 select * from mysql.roles_mapping order by 2; select body from mysql.proc where db = 'd'; select status from mysql.event
@@ -99,8 +106,10 @@ def history() -> Iterator[History]:
         repository = connect(create_repository(root / "repository"), root / "secrets")
         with running_server(live, "--event-scheduler=OFF") as server:
             server.sql("create database d charset utf8mb4; create table d.t (n int, text text); insert d.t set n = 1")
+            server.sql("create table d.sessions (n int) engine=memory select 1 as n")
             snapshot = Snapshot("1" * 64, server.copy_to(root / "base"), "c", "db", directories=(str(live),))
             server.sql(VARIED_STATEMENTS)
+            subprocess.run([*server.client, "--force"], input=PARTLY_FAILING, text=True, check=False, timeout=60)
             later = replace(snapshot, time=server.copy_to(root / "later"))
             before_crash = next_second()
             server.sql("insert d.t set n = 5")
@@ -133,14 +142,21 @@ def test_dropped_table_returns_with_every_row(history: History, monkeypatch: pyt
     monkeypatch.setenv("TZ", "KST-9")
     assert not (history.root / f"live/data/{FIRST}").exists()
     tree = history.copy("base")
-    (tree / "my.cnf").write_text((tree / "my.cnf").read_text().replace("user=mysql", "user=root"))
+    (tree / "my.cnf").write_text((tree / "my.cnf").read_text().replace("user=mysql", "user=root\nsql_safe_updates"))
     notes = history.restore(tree, history.before_drop)
     assert {file.owner() for file in tree.glob("data/d/*")} == {"mysql"}, "restored settings gain no rights"
     assert all(has_message(notes, f"mariadb_replay.{code}") for code in ("done", "non_transactional", "other_files"))
     assert sorted(os.listdir(tree)) == ["data", "my.cnf"]
     with running_server(tree, "--event-scheduler=OFF") as server:
         assert server.sql(CONTENT) == history.content
+    assert "kept" in history.content
     assert has_message(refusal(lambda: history.collect(tree / "data")), "mariadb_replay.other_history")
+
+
+@pytest.mark.parametrize("other", ["ERROR 1396 (HY000) at line 9: b", "ERROR 1146 (42S02): b", "ERROR at line 9: b"])
+def test_only_the_logged_errors_may_recur(other: str) -> None:
+    check_errors(logged := "ERROR 1396 (HY000) at line 5: a\n", [1396])
+    assert has_message(refusal(lambda: check_errors(logged + other, [1396])), "mariadb_replay.failed", output=other)
 
 
 def test_restore_without_a_time_begins_a_new_history(history: History) -> None:
