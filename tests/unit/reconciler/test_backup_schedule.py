@@ -188,6 +188,11 @@ async def test_outage_raises_each_alert_once_and_ends_it(world: World) -> None:
     assert (world.group.status.backup.failure, world.group.status.backup.overdue) == ("", False)
 
 
+async def test_clone_that_no_longer_fits_raises_an_alert(world: World) -> None:
+    await world.run(1.3, lambda: world.fail_with(Refused("no space")))
+    assert (world.events, world.group.status.backup.failure) == ([COMPLETED, FAILED], "no space")
+
+
 async def test_interrupted_clone_is_repeated_without_an_alert(world: World) -> None:
     world.standby.error = Refused("the role has changed")
     assert await world.run(300 / HOUR, lambda: world.fail_with(None)) == ["n2"]

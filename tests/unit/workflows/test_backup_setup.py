@@ -47,12 +47,20 @@ async def plan(settings: Settings, *resources: Resource, facts: NodeFacts = READ
         (SFTP, DIRECTORY, NodeFacts(space_problem="full"), "no_space"),
         (SFTP, database(), READY, "database_unsupported"),
         (SFTP, pb.ReplicatedVolume(), READY, "use_other_tool"),
+        (SFTP, pb.SharedDisk(), READY, "use_other_tool"),
         ("", DIRECTORY, READY, "not_set_up"),
     ],
 )
 async def test_backups_that_cannot_work_are_refused(repository, resource, facts, code) -> None:
     with pytest.raises(Refused, match=pattern(f"data_backup.{code}")):
         await plan(Settings(repository), resource, facts=facts)
+
+
+async def test_disks_beside_a_directory_are_named_as_not_backed_up() -> None:
+    disks = pb.ReplicatedVolume(metadata={"name": "a"}), pb.SharedDisk(metadata={"name": "b"})
+    data = (await plan(Settings(SFTP), DIRECTORY, *disks)).data
+    data.spec.repository = SFTP
+    assert data.list_uncovered() == ["ReplicatedVolume/a", "SharedDisk/b"]
 
 
 async def test_a_database_or_a_node_that_is_left_out_is_named() -> None:
