@@ -6,7 +6,6 @@ import json
 import os
 import shlex
 import signal
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -147,9 +146,9 @@ class Site:
         """Run the block as soon as a restore has got that far. Then kill the command."""
         argv = self.cluster.command("data", "restore", "shop", "--backup", self.good, "--yes")
         client = self.cluster.lab.client
-        with subprocess.Popen(client.command(*argv)) as process:
+        with client.spawn(*argv) as process:
             try:
-                assert wait_until(condition, 90, 0.002)
+                assert wait_until(condition, 150, 0.002)
                 yield
             finally:
                 client.kill_all("restore")

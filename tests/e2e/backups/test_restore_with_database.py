@@ -88,8 +88,7 @@ def test_database_and_files_are_restored_and_undone_together_despite_a_power_los
         shop.expect_start(RESTORED)
 
         cluster.wait_redundant("db", 90)
-        undo = cluster.lab.client.command(*cluster.command("data", "restore", "db", "--undo", "--yes"))
-        with subprocess.Popen(undo) as process:
+        with cluster.lab.client.spawn(*cluster.command("data", "restore", "db", "--undo", "--yes")) as process:
             try:
                 assert wait_until(lambda: shop.phase("n1") == INSTALLING, 200, 0.002)
                 cluster.machine("n1").power_off()
