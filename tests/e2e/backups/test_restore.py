@@ -312,14 +312,14 @@ def test_site_whose_last_batch_fell_inside_a_restore_finishes_it() -> None:
 @pytest.mark.timeout(600)
 def test_settings_change_together_with_the_data_wherever_the_restore_is_interrupted() -> None:
     with running_site(has_settings=True) as site:
+        requests = partial(site.cluster.folder.glob, "*/data/restores/shop/software-*")
         site.set_settings("evil")
         active = site.write("evil")
         with site.restoring_until(partial(site.is_restored, active, 20)):
+            assert any(requests())
             site.cluster.machine(active).power_off()
         site.expect_start("good")
         site.cluster.restore(60)
-        requests = partial(site.cluster.folder.glob, "*/*/restores/shop/software-*")
-        assert any(requests())
         until(lambda: not any(requests()), 90, "the Standby to restore its settings")
 
         site.set_settings("evil")

@@ -7,11 +7,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hasys.api.schema.node_steps import kit_steps, restore_steps
 from hasys.api.schema.node_steps.kit_steps import RepairReport
+from hasys.api.schema.node_steps.replies import read_reply, write_reply
 from hasys.model.data_restore import DatabaseStamp, SoftwareRequest, Stamp
 from hasys.model.errors import Refused
 from hasys.reconciler.restores.software import Software
 from hasys.reconciler.restores.stamps import are_mixed
+from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
@@ -64,3 +67,8 @@ async def test_software_follows_the_replica_and_is_restored_once(monkeypatch: py
     assert await software.finish("a") == "entry"
     assert not await software.restore("a")
     assert {call.args[0].arguments["snapshot"] for call in run.await_args_list} == {"backup of a"}
+
+
+def test_replies_of_the_software_steps_can_be_read() -> None:
+    for step, reply in ((kit_steps.restore_config_files, {"settings": 3}), (restore_steps.finish_software, "")):
+        assert read_reply(step, pb.RunResult(reply=write_reply(step, reply, as_answer=True))) == reply

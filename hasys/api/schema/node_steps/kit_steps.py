@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
@@ -24,7 +25,7 @@ def repair(group: str, snapshot: str, skipped: list[str], dry_run: bool, until: 
 
 
 @step("node service restore-config-files", timeout=LONGEST_TIMEOUT_SECONDS)
-def restore_config_files(group: str, snapshot: str, names: list[str], epoch: int) -> dict[str, int]:
+def restore_config_files(group: str, snapshot: str, names: list[str], epoch: int) -> Mapping[str, int]:
     """On the node that has the group, store the content of ConfigFiles from a backup. Return their generations."""
 
 
