@@ -26,7 +26,7 @@ export function DeliveryWarning() {
       <IconBellOff size={18} aria-hidden />
       <span>
         {t('notifications.undelivered', { names: names.join(', ') })}{' '}
-        <Link href="/notifications" className="link">
+        <Link href="/notifications" className="link" style={{ textDecoration: 'underline' }}>
           {t('notifications.undeliveredMore')}
         </Link>
       </span>
