@@ -35,7 +35,7 @@ def chromium(disaster, tmp_path):
 
 def install_manager(office, chromium, node: str, language: str) -> BackupsPage:
     link = find_link(office[node].run("hasys manager install --start --ceiling admin --yes").output)
-    return BackupsPage(log_in_by_link(chromium, link, language, "kim"), language, "blog")
+    return BackupsPage(log_in_by_link(chromium, link, language, "kim"), language, "wordpress")
 
 
 def protect(ui: BackupsPage) -> None:
@@ -43,7 +43,6 @@ def protect(ui: BackupsPage) -> None:
     ui.page.get_by_role("radio", name="n1", exact=True).check()
     ui.wait_for(application := ui.page.get_by_role("radio", name=re.compile("(?=.*mariadb)(?=.*nginx)")))
     application.check()
-    ui.page.get_by_label(ui.text("settings.technicalName")).fill(ui.group)
     ui.page.get_by_label(ui.text("protect.address"), exact=True).fill(VIP)
     ui.click("proposal.preview")
     protecting.wait_for_proposal(ui.page, ui.language)
@@ -74,6 +73,7 @@ def test_wordpress_returns_after_ransomware_and_after_the_loss_of_both_servers(d
         ui.inspect("wordpress")
         until(lambda: [mail for mail in mailbox.mails if ui.page.url in mail.get_body().get_content()], 120, "the mail")
     ui.restore_before_change()
+    ui.inspect("wordpress-restored")
     wait_for_data(blog, "before")
     assert disaster.describe_files(active, *BLOG_SOFTWARE_PATHS) == software
     blog.store("after")
@@ -94,4 +94,5 @@ def test_wordpress_returns_after_ransomware_and_after_the_loss_of_both_servers(d
     new.follow("data.open")
     expect(new.main.get_by_role("table")).to_contain_text(new.text("data.state_massChange"))
     expect(new.main).not_to_contain_text(new.text("data.massChangeTitle"))
+    new.inspect("wordpress-rebuilt")
     assert ui.faults + new.faults == []

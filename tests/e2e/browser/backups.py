@@ -57,13 +57,14 @@ class BackupsPage:
     def wait_for(self, result: Locator) -> None:
         """Wait for the result of a task that opens no dialog unless it fails."""
         failure = self.page.locator("[data-task-state=Failed]")
-        authorize(self.page, self.language, result.or_(failure), PASSWORD, self.approve)
+        authorize(self.page, self.language, result.or_(failure), PASSWORD, self.approve, TASK_TIMEOUT_MS)
         assert not failure.count(), failure.inner_text()
 
     def show_plan(self) -> str:
         button(self.form, self.language, "data.plan").click()
         self.wait_for(plan := self.form.get_by_role("status"))
-        return plan.inner_text()
+        print(text := plan.inner_text(), flush=True)
+        return text
 
     def submit(self, key: str, *, is_dangerous: bool = False, state: str = "Succeeded") -> str:
         if is_dangerous:

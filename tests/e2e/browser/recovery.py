@@ -21,18 +21,25 @@ def confirm(dialog: Locator, language: str, word: str, key: str) -> None:
     button(dialog, language, key).click()
 
 
-def authorize(page: Page, language: str, result: Locator, password: str = "", approve: Approve | None = None) -> None:
+def authorize(
+    page: Page,
+    language: str,
+    result: Locator,
+    password: str = "",
+    approve: Approve | None = None,
+    timeout_ms: int = TASK_TIMEOUT_MS,
+) -> None:
     """Wait for ``result``. Meanwhile, enter the password if the page asks for it, and approve the task if told to."""
     prompt = page.get_by_role("dialog", name=page_text(language, "confirm.title"))
     code = page.locator("[data-task-state=WaitingForApproval]").get_by_text(re.compile(r"^hasys approve \S+$"))
     goal = code if approve else result
-    expect(prompt.or_(goal).first).to_be_visible(timeout=TASK_TIMEOUT_MS)
+    expect(prompt.or_(goal).first).to_be_visible(timeout=timeout_ms)
     if prompt.is_visible():
         prompt.get_by_label(page_text(language, "login.password"), exact=True).fill(password)
         button(prompt, language, "confirm.confirm").click()
     if approve:
         approve(code.inner_text().split()[-1])
-    expect(result).to_be_visible(timeout=TASK_TIMEOUT_MS)
+    expect(result).to_be_visible(timeout=timeout_ms)
 
 
 def finish_task(
