@@ -18,6 +18,7 @@ from typing import Any
 from anyio import to_thread
 
 from hasys.backup import access, errors, jobs, layout
+from hasys.backup.cache import remove_damaged_files
 from hasys.backup.errors import RepositoryError, RepositoryLocked, RepositoryMissing, build_error
 from hasys.backup.jobs import ResticJob, SurveyJob, View
 from hasys.backup.reserve import RESERVE_BYTES, Reserve
@@ -237,10 +238,22 @@ class Repository:
             view,
             expected_files or {},
         )
+        if command == "restore":  # It cannot be repeated in the same target.
+            await self._repair_cache()
         result = await run_helper(job, self.location, self._cgroup)
+        # A listing succeeds without the snapshots that it cannot read.
+        is_damaged = isinstance(errors.classify(self.location, result.stderr), errors.RepositoryDamaged)
+        is_damaged |= result.status == jobs.UNREADABLE_DATA  # That includes the trees of the parent snapshot.
+        if is_damaged and command != "restore" and await self._repair_cache():
+            result = await run_helper(job, self.location, self._cgroup)
         if result.status and _NO_SFTP_SESSION.search(result.stderr):
             return Result(result.argv, result.status, b"", await self._ask_ssh(environment) + result.stderr_bytes)
         return result
+
+    async def _repair_cache(self) -> bool:
+        return self._cache is not None and await to_thread.run_sync(
+            remove_damaged_files, self._cache, abandon_on_cancel=True
+        )
 
     async def _ask_ssh(self, environment: Mapping[str, str]) -> bytes:
         """Return why ssh cannot connect. restic does not always pass that on."""

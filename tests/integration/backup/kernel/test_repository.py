@@ -174,6 +174,22 @@ async def test_cache_gives_way_on_a_full_disk(site: Site, small_disk: Path, tmp_
     assert not (small_disk / "cache").exists()
 
 
+@pytest.mark.parametrize("kind", ["snapshots", "index", "data"])
+async def test_cache_that_a_power_loss_has_damaged_is_repaired(site: Site, tmp_path: Path, kind: str) -> None:
+    def damage() -> None:
+        files = list(tmp_path.glob(f"cache/*/{kind}/*/*"))
+        assert files
+        for file in files:
+            file.write_bytes(bytes(file.stat().st_size))
+
+    snapshot = await site.back_up()
+    damage()
+    await site.repository.restore_directories(snapshot.id, {site.path: str(site.target)})
+    assert (site.target / "sub/b").read_text() == "b"
+    damage()
+    await site.repository.back_up(site.description, site.view, snapshot.id)
+
+
 async def test_only_stale_locks_are_removed(site: Site) -> None:
     live = leave_lock(site.storage, "elsewhere", 1)
     with pytest.raises(errors.RepositoryLocked):
