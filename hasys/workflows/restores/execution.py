@@ -17,7 +17,9 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.data_restore import (
     ACCEPTED,
+    INSTALLING,
     Marker,
+    Outcome,
     Prepared,
     Progress,
     RestoredFiles,
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
 OPTIONAL_BACKUP_SECONDS = 300.0
 """The time by which a backup of the damaged data may delay a restore that also keeps that data in the quarantine."""
 STOP_RETRY_SECONDS = 60.0
+LAST_PHASE_SECONDS = 60.0
 _MOVING_CODES = ("placement.already_moving", "placement.already_stopping")
 _Result = TypeVar("_Result")
 _Operation = pb.OperationSpec
@@ -246,7 +249,7 @@ class GroupRestore:
                     break
         failure, problem = failure or get_prose(subject.group.status, "reason"), ""
         for node in (name for name in dict.fromkeys((subject.active, self._plan.node)) if name in subject.reachable):
-            outcome = await call_step(cluster, node, restore_steps.read_outcome(self._group), COMMAND)
+            outcome = await self._wait_for_outcome(cluster, node, LAST_PHASE_SECONDS if subject.is_serving else 0)
             problem = problem or outcome.problem
             if outcome.has_finished(self._plan.id) and subject.is_serving:
                 return subject.active
@@ -260,6 +263,14 @@ class GroupRestore:
                     )
                 )
         raise self._not_restored_error(problem or failure or interrupted_message())
+
+    async def _wait_for_outcome(self, cluster: Client, node: str, timeout: float) -> Outcome:
+        """The last phase ends after the database has started, when a group without other programs already runs."""
+        async for _ in Attempts(timeout, POLL_SECONDS):
+            outcome = await call_step(cluster, node, restore_steps.read_outcome(self._group), COMMAND)
+            if outcome.last is None or (outcome.last.id, outcome.last.phase) != (self._plan.id, INSTALLING):
+                break
+        return outcome
 
     async def _is_done_on(self, cluster: Client, node: str) -> bool:
         return (await call_step(cluster, node, restore_steps.read_outcome(self._group), COMMAND)).has_finished(

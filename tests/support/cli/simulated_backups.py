@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hasys.api.schema.node_steps import backup_setup_steps, backup_steps, kit_steps, postgresql_steps, restore_steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.model.backup_setup import Access, Envelope, NodeFacts
-from hasys.model.data_restore import DONE, Marker, Outcome, Prepared, Source
+from hasys.model.data_restore import DONE, INSTALLING, Marker, Outcome, Prepared, Source
 from hasys.model.snapshots import Snapshot
 
 SNAPSHOT = Snapshot("a" * 64, 1_700_000_000.25, group="db", directories=("/var/www",))
@@ -37,6 +38,8 @@ class SimulatedBackups:
     has_changed_programs: bool = False
     installed: list[Marker] = field(default_factory=list)
     _armed: Marker | None = None
+    _done_at: float = 0.0
+    """The agent ends a restore with a database only after that has started, when the group may already be running."""
     _requests: set[str] = field(default_factory=set)
 
     @property
@@ -60,6 +63,7 @@ class SimulatedBackups:
         if marker and marker.node == node and (is_database_committed or not marker.database):
             previous = replace(_PRESENT, node=node, copy=marker.id) if self.has_room else marker.previous
             self.installed.append(replace(marker, phase=DONE, previous=previous))
+            self._done_at = time.time() + 2 if marker.database else 0.0
 
     def keeps_changed_programs(self, restore: Marker) -> bool:
         return self.has_changed_programs and restore.id not in self._requests
@@ -72,4 +76,6 @@ class SimulatedBackups:
         return marker
 
     def _read_outcome(self, group: str) -> Outcome:
+        if time.time() < self._done_at:
+            return Outcome(replace(self.installed[-1], phase=INSTALLING))
         return Outcome(*self.installed[-1:], copies=tuple(marker.previous.copy for marker in self.installed))
