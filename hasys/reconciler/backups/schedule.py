@@ -58,7 +58,7 @@ class GroupSchedule:
         self._known_ids: set[str] = set()
         self._duty, self._keep = Duty.NONE, host.group.spec.backup.keep.seconds
         self._failures, self._has_alerted, self._alerted_mass_change = 0, False, ""
-        self._patience = 1
+        self._limit_factor = 1
         """Grows with each abandoned backup, so that one that is merely slow is completed in the end."""
         # These are on the monotonic clock.
         self._duty_since = self._watched_since = self._last_backup_at = anyio.current_time()
@@ -118,7 +118,7 @@ class GroupSchedule:
             is_running = self._stored is not None and self._status.running
             if is_running and self._is_hung(self._working_since) and stored.backups[-1:] != self._status.backups[-1:]:
                 self._scheduled_work.cancel()  # Another node has taken the backup. The next attempt here may succeed.
-                self._patience *= 2
+                self._limit_factor *= 2
             self._status.CopyFrom(stored)
             self._status.running, self._own = is_running, None
             self._is_unreported |= is_running and not stored.running  # The other node's report has erased the flag.
@@ -170,7 +170,7 @@ class GroupSchedule:
     def _is_hung(self, since: float) -> bool:
         """Return whether a backup has run for so long that a second one is worth the load on the Active."""
         limit = 2 * grace_seconds(self._host.group.spec.backup) if self._status.backups else FIRST_BACKUP_SECONDS
-        return anyio.current_time() - since > limit * self._patience
+        return anyio.current_time() - since > limit * self._limit_factor
 
     def _is_backup_wanted(self) -> bool:
         if not self._every or self._seconds_late() < 0 or anyio.current_time() < self._retry_at:
