@@ -61,7 +61,9 @@ def measure_machine(machine: Machine, state: Path) -> Iterator[tuple[str, float]
             yield f"{role} threads", process.num_threads()
             yield f"{role} pid", pid
     yield "process table entries", len(machine.processes())
-    yield "mount table entries", len(Path(f"/proc/{machine.init}/mounts").read_text().splitlines())
+    mounts = Path(f"/proc/{machine.init}/mounts").read_text().splitlines()
+    # The namespaces of every other lab on the host appear in this table too.
+    yield "mount table entries", sum(" /run/netns/hl-" not in mount for mount in mounts)
     yield "cgroup tree entries", len(list(machine.cgroup.rglob("cgroup.procs")))
     yield "nftables entries", len(machine.run("nft", "list", "ruleset").splitlines())
     yield from measure_directory("state", state)
