@@ -108,7 +108,13 @@ class Gate:
                 on_files_ready()
             elif anyio.current_time() >= report_at:  # Each of the processes ends by itself if it makes no progress.
                 report_at = anyio.current_time() + PROGRESS_SECONDS
-                on_progress(installation.report_progress() if installation else describe_activity("Replacing", 99))
+                if installation is None or self.software.is_busy:
+                    node = self._context.agent.node
+                    on_progress(
+                        msg("software_restore.restoring", "restoring settings and programs on {node}", node=node)
+                    )
+                else:
+                    on_progress(installation.report_progress())
         job.result()
 
     async def interrupt(self) -> None:
