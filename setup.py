@@ -11,6 +11,7 @@ from setuptools.command.sdist import sdist
 
 versioning = runpy.run_path("tools/version.py")
 VERSION = str(versioning["build_version"]())
+SOURCE_CHECKSUM = runpy.run_path("hasys/directories/native/sources.py")["compute_checksum"]()
 
 
 class Modules(build_py):
@@ -47,6 +48,7 @@ setup(
             "hasys.directories.native._native",
             sorted(glob("hasys/directories/native/*.c")),
             depends=sorted(glob("hasys/directories/native/*.h")),
+            define_macros=[("SOURCE_CHECKSUM", str(SOURCE_CHECKSUM))],
             extra_compile_args=["-pthread", "-g0"],
             extra_link_args=["-pthread"],
             py_limited_api=True,

@@ -1,11 +1,15 @@
-"""Check that the C extension runs on Python 3.11 whichever Python compiled it, as its ``abi3`` tag promises."""
+"""Check that the C extension is current, and runs on Python 3.11 whichever Python compiled it (``abi3``)."""
 
 from __future__ import annotations
 
 import re
+import runpy
+from types import SimpleNamespace
 
 import pytest
 
+from hasys.directories import native
+from hasys.directories.native.sources import compute_checksum
 from tests import ROOT
 
 HEADER_DEPENDENT_CODE = {
@@ -22,3 +26,14 @@ def test_source_does_not_depend_on_the_version_of_the_headers(kind: str) -> None
     assert sources
     found = {path.name: re.findall(HEADER_DEPENDENT_CODE[kind], path.read_text("utf-8")) for path in sources}
     assert {name: matches for name, matches in found.items() if matches} == {}
+
+
+def test_extension_was_built_from_these_sources() -> None:
+    assert not native.extension or vars(native.extension).get("SOURCE_CHECKSUM") == compute_checksum(), "run make setup"
+
+
+def test_stale_extension_is_not_used(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.delenv("HASYS_FASTPATH", raising=False)
+    monkeypatch.setattr(native, "_native", SimpleNamespace(SOURCE_CHECKSUM=compute_checksum() ^ 1), raising=False)
+    assert "make setup" in runpy.run_path(native.__file__)["DISABLED_REASON"]
+    assert "make setup" in capsys.readouterr().err

@@ -70,7 +70,13 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
     root = tmp_path / "repository"
     files = {
         name: (ROOT / name).read_text("utf-8")
-        for name in (".gitattributes", "setup.py", "tools/version.py", "MANIFEST.in")
+        for name in (
+            ".gitattributes",
+            "setup.py",
+            "tools/version.py",
+            "MANIFEST.in",
+            "hasys/directories/native/sources.py",
+        )
     }
     files |= {
         versioning.VERSION_FILE: '__version__ = "0.2.0.dev0"\n',

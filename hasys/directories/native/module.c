@@ -7,6 +7,10 @@
 #include <errno.h>
 #include <unistd.h>
 
+#ifndef SOURCE_CHECKSUM /* setup.py defines it. */
+#define SOURCE_CHECKSUM 0
+#endif
+
 #define DEFINE(name) PyObject *s_##name;
 NAMES(DEFINE)
 
@@ -100,6 +104,7 @@ PyMODINIT_FUNC PyInit__native(void)
     reply_type = add_type(module, "Answer", &reply_spec);
     if (pipe_type == NULL || reply_type == NULL || add_type(module, "Requests", &requests_spec) == NULL
         || add_type(module, "MetadataReaders", &metadata_readers_spec) == NULL
+        || PyModule_AddIntMacro(module, SOURCE_CHECKSUM) < 0
         || add_type(module, "Syncs", &syncs_spec) == NULL) {
         Py_DECREF(module);
         return NULL;
