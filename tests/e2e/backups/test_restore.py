@@ -22,6 +22,7 @@ from hasys.util.files import read_or_empty
 from hasys.util.waiting import wait_until
 from tests.e2e.install.bare_machine import CommandResult
 from tests.e2e.manual.reader import Reader
+from tests.proofs import proves
 from tests.support.backups.lab import set_up_backups
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.faults import disks
@@ -193,6 +194,7 @@ def test_files_a_copy_the_whole_group_and_its_undo() -> None:
 @pytest.mark.deep
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("cuts_both", [False, True], ids=["failover", "both"])
+@proves("K10")
 def test_power_loss_at_each_step_never_starts_the_service_on_mixed_files(cuts_both: bool) -> None:
     with running_site(writeMode="WriteBack" if cuts_both else "WriteThrough") as site:
         steps: list[tuple[Callable[[str], bool], tuple[str, ...]]] = [

@@ -14,6 +14,7 @@ import pytest
 from hasys.model.data_restore import ACCEPTED, DONE, Marker, Source
 from hasys.model.errors import HasysError, Refused
 from hasys.restore.procedure import carry_out, choose_marker
+from tests.proofs import proves
 
 pytestmark = pytest.mark.anyio
 PATHS = ("0", "1")
@@ -96,6 +97,7 @@ def assert_whole(replica: Replica) -> None:
 
 
 @pytest.mark.parametrize("database", ["", "db"])
+@proves("K10")
 async def test_service_never_starts_on_mixed_files_and_every_restore_can_be_finished(database: str) -> None:
     seen, pending = {Replica()}, [Replica()]
     while pending:
