@@ -110,8 +110,10 @@ def test_group_returns_with_its_data_and_the_group_that_it_needs(
     plain_restic(remains, "restore", "latest", f"--target={tmp_path}")
     assert not decode_backup((tmp_path / "run/hasys-backup/kit/cluster.backup").read_bytes()).header.files
 
-    assert has_message(new.restore(), "cli_bare_restore.done", names="front, shop")
+    output = new.restore()
 
+    assert has_message(output, "cli_bare_restore.done", names="front, shop")
+    assert has_message(output, "bare_restore.fetching_data", group="shop")
     assert new.list_starts() == {"start paid"}
     assert "unrelated\n" in [file.read_text() for file in new.cluster.machine("a").disk.rglob("invoice")]
     backup = new.read_group()["spec"]["backup"]
@@ -167,11 +169,11 @@ def test_killed_command_is_repeated_and_never_restores_over_new_data(new: NewClu
             os.kill(pid, signal.SIGKILL)
 
     snapshots = {*new.repository.glob("snapshots/*")}
-    kill_when("data_restore.preparing")
+    kill_when("bare_restore.fetching_data")
     new.cluster.lab.power_off("a")
     new.cluster.lab.power_on("a")
     new.cluster.wait_ready()
-    kill_when("cli_restore_database.installing")
+    kill_when("bare_restore.writing_data")
     assert (new.list_starts(), {*new.repository.glob("snapshots/*")}) == (set(), snapshots)
     kill_when()
     active = new.cluster.machine(new.cluster.wait_running("shop"))
