@@ -94,9 +94,9 @@ class Images:
         index = Path(f"{self._rootfs}{MIRROR_DIR}/Packages").read_text().splitlines()
         if all(f"Package: {name}" in index for name in software):
             return _add_layer(lower, f"apt-get -y -qq install {' '.join(sorted(software))}")
-        return _add_layer(lower, "apt-get -y -qq --no-install-recommends install /tmp/*.deb", self._download(software))
+        return _add_layer(lower, "apt-get -y -qq --no-install-recommends install /tmp/*.deb", self.download(software))
 
-    def _download(self, software: Sequence[str]) -> list[Path]:
+    def download(self, software: Sequence[str]) -> list[Path]:
         """Return packages that the machines' mirror lacks, with their dependencies, from the sources of this host."""
         key = repr((self._rootfs, sorted(software)))
         directory = CACHE_DIR / "downloads" / hashlib.sha256(key.encode()).hexdigest()[:12]

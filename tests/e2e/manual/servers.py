@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 import shutil
+import subprocess
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_address, ip_network
 
@@ -72,6 +73,16 @@ class Servers:
                 shutil.copy(self.images.package, self[name].machine.root / "root")
             if "postgresql" in software:  # Real servers do not share a system identifier.
                 self[name].run("pg_dropcluster --stop 15 main && pg_createcluster --start 15 main")
+
+    def add_to_mirror(self, name: str, *software: str) -> None:
+        """Let a machine install packages that its mirror lacks."""
+        (mirror := self[name].machine.root / "srv/extra").mkdir()
+        archives = self.images.download(software)
+        for archive in archives:
+            shutil.copy(archive, mirror)
+        index = subprocess.run(["dpkg-scanpackages", "."], cwd=archives[0].parent, check=True, capture_output=True)
+        (mirror / "Packages").write_bytes(index.stdout)
+        self[name].run("echo 'deb [trusted=yes] file:/srv/extra ./' >>/etc/apt/sources.list && apt-get -qq update")
 
     def create_cluster(self, software: Sequence[str] = (), *, profile: str = "") -> None:
         """Boot n1, n2 and w, and create the cluster ``shop`` with the tutorial's commands.

@@ -14,10 +14,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 @pytest.mark.page("guides/data-backup.md")
 def test_data_backup(servers: Servers, page: Reader) -> None:
-    servers.boot("n1", "n2", software=["mariadb-server"], native_directories=["/var/lib/mysql"])
+    servers.boot("n1", "n2", software=["mariadb-server"], native_directories=["/var/lib/mysql", "/etc/mysql"])
     servers.create_cluster()
     servers.boot("backup", addresses={"backup": "192.0.2.50"})
     n1, n2, backup = servers["n1"], servers["n2"], servers["backup"]
+    for name in ("n1", "n2", "backup"):
+        servers.add_to_mirror(name, "restic")
     backup.run("apt-get -y install restic && useradd -m vault && echo vault:secret | chpasswd")
     for node in (n1, n2):
         node.run("dpkg --remove restic && rm -r /root/.ssh")
