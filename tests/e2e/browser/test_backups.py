@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -158,7 +159,9 @@ def test_problems_are_shown_and_backups_are_changed_and_turned_off(shop: Cluster
     ui.click("data.turnOff")
     ui.submit("data.turnOff", is_dangerous=True)
     expect(button(ui.main, "ko", "data.setUp")).to_be_visible()
-    assert ui.faults == []
+    # The Korean message ends with restic's own output, which is never translated.
+    is_quotation = re.compile(rf"English: {re.escape(repository)}: [^A-Za-z]+ \(Fatal: [^)]*\)").fullmatch
+    assert [fault for fault in ui.faults if not is_quotation(fault)] == []
 
 
 @pytest.mark.deep
