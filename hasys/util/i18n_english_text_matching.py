@@ -20,6 +20,9 @@ _USER_INPUT = r"""(?:'[^'\n]*'|"[^"\n]*"|\S+?)"""
 """Matches a quoted string or a single word."""
 _ACTOR = r"(?:\S+?|\S[^:;]*? via \S+?)"
 """Matches the user who did something: one word, or the name of a user on whose behalf a manager acted."""
+_NAMES = r"\S+?(?:, \S+?)*"
+_PHRASES = {"subject": "the directory group .+?", "scope": "all groups"}
+"""The translatable phrases that these placeholders can hold in place of names."""
 _OUTPUT_PREFIX = re.compile(r"(?:exit status \d+(?: \([^)]*\))?|killed by (?:signal )?\w+): ")
 """Matches the text that precedes the output of a program."""
 _MIN_SENTENCE_CHARS = 20
@@ -63,7 +66,8 @@ class Template:
         if matched is None:
             return None
         values = matched.groupdict()
-        for name in values.keys() & (_MESSAGE_PLACEHOLDERS | _WORD_PLACEHOLDERS):
+        phrases = {name for name, phrase in _PHRASES.items() if re.fullmatch(phrase, values.get(name, ""))}
+        for name in values.keys() & (_MESSAGE_PLACEHOLDERS | _WORD_PLACEHOLDERS | phrases):
             values[name] = matcher.translate(values[name])
         return _PLACEHOLDER.sub(lambda placeholder: values.get(placeholder[1], placeholder[0]), self._translation)
 
@@ -79,7 +83,9 @@ def _placeholder_pattern(name: str, text: str) -> str:
         return "(?:(?!; ).)+"
     if name == "output" or name.startswith("en_"):
         return ".*?"
-    return {"names": r"\S+?(?:, \S+?)*", "text": _USER_INPUT, "actor": _ACTOR}.get(name, r"\S+?")
+    if name in _PHRASES:
+        return f"{_PHRASES[name]}|{_NAMES}"
+    return {"names": _NAMES, "text": _USER_INPUT, "actor": _ACTOR}.get(name, r"\S+?")
 
 
 class TemplateMatcher:

@@ -85,3 +85,11 @@ async def test_each_change_of_a_role_is_recorded_once(
         assert user == "admin"
         assert text.endswith(english("grant.role", role=role, subject="park", scope="web"))
         assert not {"the", "created", "changed", "deleted"} & set(translate_text(text, "ko").split())
+
+
+def test_role_of_a_directory_group_is_translated_without_its_codes() -> None:
+    subject = english("grant.directory_group", name="staff")
+    for scope, names in ((english("authorization.scope_all"), []), ("web, db", ["web", "db"])):
+        stored = str.__str__(english("grant.role", role="Viewer", subject=subject, scope=scope))
+        words = translate_text(stored, "ko").replace(",", "").split()
+        assert [word for word in words if word.isascii()] == ["staff", "Viewer", *names]
