@@ -64,6 +64,8 @@ class Marker:
     """The checksums of the paths whose files may be mixed. The paths might not fit into an extended attribute."""
     owner: str = ""
     """Identifies the group, because the marker can outlive it or be copied with the files."""
+    can_undo: bool = True
+    """False if ``previous`` is only what a new server had in these places, which is usually nothing."""
 
     @property
     def is_unfinished(self) -> bool:

@@ -52,7 +52,7 @@ def choose_marker(found: Sequence[Marker | None], armed: Marker | None, owner: s
     changed = () if newest.phase in (DONE, ABANDONED) else newest.changed
     if armed is not None and (armed.id != newest.id or newest.phase == ABANDONED):
         if is_own and newest.is_unfinished:  # An undo must not return to the mixed files.
-            armed = replace(armed, phase=CHANGING, previous=newest.previous)
+            armed = replace(armed, phase=CHANGING, previous=newest.previous, can_undo=newest.can_undo)
         return replace(armed, sequence=newest.sequence, changed=changed)
     if changed and not is_own:
         raise ForeignMarker

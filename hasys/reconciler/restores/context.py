@@ -122,7 +122,8 @@ class RestoreContext:
             if marker.phase == BEGUN:
                 status.ClearField("undo_time")
             if marker.previous.time and marker.has_changed_files:
-                status.undo_time.FromMicroseconds(int(marker.previous.time * 1e6))
+                if marker.can_undo:
+                    status.undo_time.FromMicroseconds(int(marker.previous.time * 1e6))
                 status.undo_backup = marker.previous.backup
         status.updated.GetCurrentTime()
         if self._unsent is None:

@@ -193,7 +193,7 @@ class GroupRestore:
                 self._previous = await self._back_up_for_lack_of_space(
                     cluster, f"stopped-{before.group.status.assignment.epoch}"
                 )
-            marker = Marker(plan.id, plan.node, plan.source, self._previous)
+            marker = Marker(plan.id, plan.node, plan.source, self._previous, can_undo=plan.can_undo)
             if plan.database is not None:
                 marker = replace(
                     marker, database=plan.database.database.key[1], database_time=plan.database.target.time
@@ -320,7 +320,7 @@ async def restore_group(
         subject, resources=tuple(item for item in subject.resources if not isinstance(item, pb.PostgreSQL))
     )
     snapshot = select_snapshot(await read_snapshots(cluster, subject, subject.choose_node()), backup_id=backup)
-    restore = GroupRestore(plan_restore(subject, snapshot, until), on_progress)
+    restore = GroupRestore(replace(plan_restore(subject, snapshot, until), can_undo=False), on_progress)
     await restore.prepare(cluster, backs_up=False)
     await restore.install(cluster)
 

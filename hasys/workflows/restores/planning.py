@@ -110,6 +110,7 @@ class Plan:
     accept_loss: bool = False
     warnings: tuple[str, ...] = ()
     id: str = field(default_factory=lambda: secrets.token_hex(8))
+    can_undo: bool = True
 
 
 async def load_subject(cluster: Client, name: str) -> Subject:
@@ -168,7 +169,7 @@ async def plan_undo(cluster: Client, subject: Subject, node: str = "", *, accept
     for name in sorted(subject.reachable):
         with suppress(CallError):
             outcome = await call_step(cluster, name, restore_steps.read_outcome(subject.name), COMMAND)
-            states += [outcome.last.previous] if outcome.last else []
+            states += [outcome.last.previous] if outcome.last and outcome.last.can_undo else []
             copies.update(outcome.copies if subject.is_in_sync(name) and node in ("", name) else ())
     reported = Source(status.undo_time.ToMicroseconds() / 1e6, status.undo_backup)
     source = max(states, key=lambda state: state.time, default=reported)

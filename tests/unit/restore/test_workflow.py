@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.model import cluster_level
-from hasys.model.data_restore import DONE, Marker, Outcome, Prepared, Source
+from hasys.model.data_restore import CHANGING, DONE, Marker, Outcome, Prepared, Source
 from hasys.model.errors import Refused
 from hasys.model.snapshots import REQUESTED, UNDO, Snapshot, find_mass_change
+from hasys.reconciler.restores.context import RestoreContext
+from hasys.restore.procedure import choose_marker
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.restores import execution, planning
 from hasys.workflows.restores.planning import Subject, plan_restore, plan_undo
@@ -157,3 +160,21 @@ async def test_data_that_fits_nowhere_is_not_replaced(
     with pytest.raises(Refused, match=pattern("data_restore.no_room_to_keep")):
         await node.restore()
     assert node.log == requests.split()
+
+
+@pytest.mark.parametrize("is_superseded", [False, True])
+async def test_restore_onto_new_servers_has_no_undo(monkeypatch: pytest.MonkeyPatch, is_superseded: bool) -> None:
+    node = LoneNode(monkeypatch, True, 0)
+    monkeypatch.setattr(execution, "read_snapshots", AsyncMock(return_value=[SNAPSHOT]))
+    await execution.restore_group(None, "shop", "good")
+    marker = replace(node.marker, phase=CHANGING, previous=Source(200.0, node="n1", copy="1"))
+    marker = replace(choose_marker([marker], Marker("2", "n1", Source()) if is_superseded else None), phase=DONE)
+
+    context = RestoreContext(MagicMock(node="n1", **{"cache.groups": {}}), "shop")
+    context.report("Restored", marker.source, marker)
+    assert not context.status.HasField("undo_time")
+    monkeypatch.setattr(planning, "call_step", AsyncMock(return_value=Outcome(marker, copies=("1",))))
+    with pytest.raises(Refused, match=pattern("data_restore.nothing_to_undo")):
+        await plan_undo(None, subject())
+    context.report("Restored", marker.source, Marker("3", "n1", Source(), marker.previous, phase=DONE))
+    assert context.status.undo_time.seconds == 200
