@@ -15,6 +15,7 @@ METADATA_PATH = "/run/hasys-backup"
 SCHEDULED, REQUESTED, UNDO = "scheduled", "requested", "undo"
 """The reasons for a snapshot. The last one preserves the state before a restore."""
 INTACT_LABEL, EXCLUDE_LABEL = "intact", "exclude:"
+RESTORED_LABEL = "restored"
 MASS_CHANGE_SECONDS = 7 * 24 * 3600
 """A mass change with which the service has run for this long counts as intended."""
 
@@ -55,6 +56,12 @@ class Snapshot:
         """With a mass change, the ID of the last snapshot before it. A gradual change spans several snapshots."""
         return self.labels.get(INTACT_LABEL, self.previous)
 
+    @property
+    def restored_at(self) -> float:
+        """The time of a completed restore before this snapshot, or 0 if it records none."""
+        value = self.labels.get(RESTORED_LABEL, "")
+        return float(value) if value.isdecimal() else 0.0
+
     def exclusions(self, directory: str) -> list[str]:
         """Return the directory's ``exclude`` at that time. The snapshot says nothing about the files that match."""
         return self.labels.get(EXCLUDE_LABEL + directory, "").splitlines()
@@ -90,12 +97,12 @@ class MassChange:
 def find_mass_change(history: Sequence[Snapshot], restored_at: float | None = None) -> MassChange:
     """Return the last mass change if it is recent, and its effect is still in the newest snapshot.
 
-    ``history`` has the snapshots of one owner. ``restored_at`` is the time of the last restore, or 0. Only if that is
-    unknown does a snapshot from before a restore count as one, because a cancelled restore leaves it too.
+    ``history`` has the snapshots of one owner. ``restored_at`` is the time of the last restore, or 0. If that is
+    unknown, the labels tell. A snapshot from before a restore proves none, because a cancelled restore leaves it too.
     """
     regular = sorted((item for item in history if item.reason != UNDO), key=lambda item: item.time)
     newest = regular[-1].time if regular else 0.0
-    restores = [item.time for item in history if item.reason == UNDO] if restored_at is None else [restored_at]
+    restores = [item.restored_at for item in history] if restored_at is None else [restored_at]
     since = max((newest - MASS_CHANGE_SECONDS, *(at for at in restores if at < newest)))
     recent = [item for item in regular if item.mass_changes and item.time >= since]
     last = recent[-1] if recent else None

@@ -12,7 +12,7 @@ from hasys.api.schema.post_apply_state_checks import PendingState
 from hasys.model.backup_location import check_location
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
-from hasys.model.snapshots import Snapshot, find_mass_change
+from hasys.model.snapshots import RESTORED_LABEL, Snapshot, find_mass_change
 from hasys.v1 import objects_pb2 as pb
 
 NO_REPOSITORY = "none"
@@ -138,6 +138,13 @@ def list_recent_changes(group: pb.Group) -> list[str]:
         for item in find_mass_change(history, restore.undo_time.seconds).found_in
         if not (restore.phase == "Restored" and restore.time.seconds < int(item.time) <= restore.updated.seconds)
     ]
+
+
+def label_restore(group: pb.Group) -> dict[str, str]:
+    """Return the label by which a backup records a completed restore, for when the status is lost with the cluster."""
+    restore = group.status.restore
+    is_complete = restore.phase == "Restored" and restore.HasField("undo_time")
+    return {RESTORED_LABEL: str(restore.undo_time.seconds)} if is_complete else {}
 
 
 def grace_seconds(spec: pb.GroupBackup) -> int:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.group_backups import backup_nodes, list_recent_changes, owner_of
+from hasys.api.schema.group_backups import backup_nodes, label_restore, list_recent_changes, owner_of
 from hasys.api.schema.kinds import Ref
 from hasys.backup import jobs
 from hasys.backup.errors import RepositoryDamaged, RepositoryLocked
@@ -127,7 +127,7 @@ class AgentHost:
         warnings = await self._collect_metadata()
         async with AsyncExitStack() as stack:
             view = View({})
-            data_time, labels = time.time(), dict(request.labels)
+            data_time, labels = time.time(), {**request.labels, **label_restore(self.group)}
             if self._has_directories():
                 replicas = self._agent.services[DIRECTORY_REPLICAS]
                 clone = await stack.enter_async_context(replicas.clone_for_backup(self._name))

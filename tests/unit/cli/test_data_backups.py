@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from hasys.api.schema.group_backups import list_recent_changes
+from hasys.api.schema.group_backups import label_restore, list_recent_changes
 from hasys.cli.commands.protect import backup_offer
 from hasys.cli.output.backup_lists import render_files, repository_json
 from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
@@ -44,10 +44,11 @@ def build_history(marks: str) -> tuple[list[Snapshot], pb.Group]:
     snapshots, group = [], pb.Group()
     for day, mark in enumerate(marks):
         time, reason, is_change = day * 86400, UNDO if mark == "u" else "", mark == "!"
-        snapshots.append(Snapshot(str(day), time, reason=reason, mass_changes=("/srv",) * is_change))
+        labels = label_restore(group)
+        snapshots.append(Snapshot(str(day), time, reason=reason, mass_changes=("/srv",) * is_change, labels=labels))
         group.status.backup.backups.add(id=str(day), time={"seconds": time}, reason=reason, mass_change=is_change)
         if reason == UNDO:
-            group.status.restore.undo_time.seconds = time
+            group.status.restore.phase, group.status.restore.undo_time.seconds = "Restored", time
     return snapshots, group
 
 
@@ -78,6 +79,12 @@ def test_a_cancelled_restore_ends_no_mass_change() -> None:
     _, group = build_history(".!u.")
     group.status.restore.ClearField("undo_time")
     assert list_recent_changes(group) == ["1"]
+
+
+def test_backups_do_not_record_a_restore_that_was_given_up() -> None:
+    _, group = build_history(".!u")
+    group.status.restore.phase = "Cancelled"
+    assert label_restore(group) == {}
 
 
 def test_the_mass_change_of_a_lost_cluster_is_history() -> None:

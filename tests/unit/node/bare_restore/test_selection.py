@@ -9,12 +9,16 @@ from tests.support.messages import has_message, pattern
 
 
 def build(history: str) -> list[Snapshot]:
-    """``M`` is a mass change, ``G`` a gradual one, ``U`` precedes a restore, and ``c`` is from another cluster."""
+    """``M`` is a mass change, ``G`` a gradual one, ``U`` precedes a restore, and ``c`` is from another cluster.
+
+    ``R`` records that a restore has replaced the data at time 2.
+    """
     fields = {
         ".": {},
         "M": {"mass_changes": ("/srv",)},
         "U": {"reason": UNDO},
         "G": {"mass_changes": ("/srv",), "labels": {INTACT_LABEL: "1"}},
+        "R": {"labels": {"restored": "2"}},
         "c": {"owner": "copy"},
     }
     return [Snapshot(str(n), float(n), group="web", **fields[letter]) for n, letter in enumerate(history)]
@@ -28,6 +32,7 @@ def build(history: str) -> list[Snapshot]:
         (".MMM.", "bare_restore.mass_change", "0"),
         ("....G.", "bare_restore.mass_change", "1"),
         (".MU..M", "bare_restore.mass_change", "4"),
+        (".MU.", "bare_restore.mass_change", "0"),
         ("..c.c", "bare_restore.rival", "3"),
     ],
 )
@@ -37,7 +42,7 @@ def test_doubt_names_the_better_backup(history: str, code: str, advised: str) ->
     assert has_message(doubt, code, id=advised)
 
 
-@pytest.mark.parametrize("history", [".", "...", ".MU.", ".Mcc", ".c.c."])
+@pytest.mark.parametrize("history", [".", "...", ".MUR", ".M.R.", ".Mcc", ".c.c."])
 def test_no_doubt_after_a_restore_or_about_the_original(history: str) -> None:
     snapshots = build(history)
     assert describe_doubts(snapshots, snapshots[-1]) == []
