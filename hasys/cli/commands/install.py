@@ -6,15 +6,18 @@ stops the service and removes the units.
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import click
 
 from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
+from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
 from hasys.node.installation.systemd_unit_installer import (
     UNIT_DIR,
     CommandFileWatchConfig,
@@ -23,6 +26,7 @@ from hasys.node.installation.systemd_unit_installer import (
     render_command_files_unit,
     render_units,
 )
+from hasys.node.membership import leave
 from hasys.node.shared_witness import installation, service
 
 
@@ -59,6 +63,8 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
                 )
             )
         config = load(path)
+        if config.me.runs_groups:
+            _check_release(config)
         remove_service(config, echo, unit_dir)
         echo(
             msg(
@@ -91,6 +97,17 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
     config = load(path)
     units = render_units(config, render_command_files_unit(config, command_files) if command_files else "")
     _print_units(units, unit_dir)
+
+
+def _check_release(config: NodeConfig) -> None:
+    """The removal uncovers the replicas and lets systemd start their services, so the files must not be mixed."""
+    from hasys.node.restored_data import check_no_restore  # A witness may run on Windows.
+
+    try:
+        check_no_restore(config)
+    except Refused:
+        if not asyncio.run(leave.was_removed(config)):  # A former member could never end the restore.
+            raise
 
 
 def _print_units(units: dict[str, str], unit_dir: Path) -> None:

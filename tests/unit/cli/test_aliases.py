@@ -6,12 +6,13 @@ import json
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from hasys.config import CONFIG_VARIABLE
 from hasys.node.installation import upgrade_restart
+from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
 
@@ -68,3 +69,19 @@ def test_upgrade_refuses_a_group_and_the_hidden_removal_of_renew(hasys: Run, tmp
     result = hasys("upgrade", "--unit-dir", tmp_path, "web")
     assert (result.exit_code, has_message(result.stderr, "cli_upgrade.unexpected_argument")) == (2, True)
     assert hasys("upgrade", "--unit-dir", tmp_path, "--remove").exit_code == 2
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+def test_install_remove_releases_no_partly_restored_data_of_a_member(
+    hasys: Run, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, is_member: bool
+) -> None:
+    group = pb.Group(spec={"nodes": [{"name": "n1"}]}, status={"restore": {"unfinished": True, "phase": "Failed"}})
+    monkeypatch.setattr(
+        "hasys.reconciler.cluster.persistent_object_cache.read_objects", lambda _: [pb.Object(group=group)]
+    )
+    monkeypatch.setattr("hasys.node.restored_data.run_uncovered", lambda *_: None)
+    monkeypatch.setattr("hasys.node.membership.leave.was_removed", AsyncMock(return_value=not is_member))
+    monkeypatch.setattr("hasys.cli.commands.install.remove_service", remove := Mock())
+    result = hasys("install", "--remove", "--config", cluster_dir / "n1")
+    assert (result.exit_code, remove.called) == ((1, False) if is_member else (0, True))
+    assert has_message(result.stderr, "data_restore.partly_restored") == is_member
