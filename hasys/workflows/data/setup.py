@@ -22,7 +22,7 @@ from hasys.workflows.data.access import Dialog, connect_repository, copy_secrets
 from hasys.workflows.data.database_setup import select_databases, set_up_databases
 from hasys.workflows.data.group_data import GroupData
 from hasys.workflows.data.listing import Source, list_snapshots
-from hasys.workflows.data.setup_plan import DAY_SECONDS, SetupPlan, with_backup
+from hasys.workflows.data.setup_plan import DAY_SECONDS, SetupPlan, format_retention, with_backup
 from hasys.workflows.node_calls import CallError, call_step
 from hasys.workflows.postgresql.backup import turn_off_backups
 
@@ -65,7 +65,7 @@ def list_setup_commands(data: GroupData) -> Iterator[str]:
             options = [f"--{key.replace('_', '-')}={value}" for key, value in values.items() if value]
             yield shlex.join(["hasys", "postgresql", "backup", "setup", name, *options])
     if spec.repository:
-        retention = ["--append-only"] if spec.append_only else ["--keep", format_duration(spec.keep)]
+        retention = ["--append-only"] if spec.append_only else ["--keep", format_retention(spec)]
         options = ["--repository", spec.repository, "--every", format_duration(spec.every), *retention]
         yield shlex.join(["hasys", "data", "backup", data.name, *options])
 

@@ -147,8 +147,12 @@ def _explain_space(node: str, found: NodeFacts) -> str:
     )
 
 
-def describe_settings(group: str, spec: pb.GroupBackup) -> str:
+def format_retention(spec: pb.GroupBackup) -> str:
     days, rest = divmod(spec.keep.seconds, DAY_SECONDS)
+    return format_duration(spec.keep) if rest else f"{days}d"
+
+
+def describe_settings(group: str, spec: pb.GroupBackup) -> str:
     parts = (
         msg("data_backup.target", "Backups of {group} go to {repository}", group=group, repository=spec.repository),
         msg("data_backup.every", "every {duration}", duration=format_duration(spec.every))
@@ -156,9 +160,7 @@ def describe_settings(group: str, spec: pb.GroupBackup) -> str:
         else msg("data_backup.on_request", "only on request"),
         msg("data_backup.append_only", "never deleted by hasys")
         if spec.append_only
-        else msg(
-            "data_backup.keep", "kept for {duration}", duration=format_duration(spec.keep) if rest else f"{days}d"
-        ),
+        else msg("data_backup.keep", "kept for {duration}", duration=format_retention(spec)),
     )
     return join_texts(", ", parts)
 

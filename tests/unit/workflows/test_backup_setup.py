@@ -102,3 +102,10 @@ async def test_the_default_retention_does_not_expire_earlier_backups(monkeypatch
     with pytest.raises(Refused, match=pattern("data_backup.older_backups", count=100)):
         await setup.execute_setup(cluster, await plan(Settings(SFTP), DIRECTORY), {}, Mock())
     assert not cluster.mock_calls
+
+
+@pytest.mark.parametrize(("hours", "text"), [(2160, "90d"), (36, "36h")])
+def test_advised_command_gives_the_retention_in_whole_days(hours: int, text: str) -> None:
+    group = pb.Group(spec={"backup": {"repository": SFTP, "keep": {"seconds": hours * 3600}}})
+    (command,) = setup.list_setup_commands(GroupData(group, (), {}, []))
+    assert command.split()[-2:] == ["--keep", text]
