@@ -153,7 +153,11 @@ class Overlay:
             with opened_below(self._target, first[:-1]) as other:
                 os.link(first[-1], _TEMPORARY, src_dir_fd=other, dst_dir_fd=parent, follow_symlinks=False)
             return
-        _copy_object(source, change.names[-1], change.kind, parent, _TEMPORARY)
+        with ExitStack() as stack:
+            name, replaced = change.names[-1], None
+            if objects.is_same_type(source, parent, name):
+                replaced = stack.enter_context(opened(parent, name, change.kind, os.O_PATH))
+            _copy_object(source, name, change.kind, parent, _TEMPORARY, replaced)
         if change.kind == stat.S_IFREG:
             with opened(parent, _TEMPORARY, change.kind) as fd:
                 os.fsync(fd)
@@ -181,11 +185,11 @@ class Overlay:
         return decode_output(os.fsencode(os.path.join(self._path, *names)))
 
 
-def _copy_object(source: int, name: str, kind: int, parent: int, new_name: str) -> None:
+def _copy_object(source: int, name: str, kind: int, parent: int, new_name: str, replaced: int | None = None) -> None:
     with opened(source, name, kind) as original, objects.created_like(source, name, parent, new_name) as copy:
         if kind == stat.S_IFREG:
             objects.copy_content(original, copy)
-        objects.copy_attributes(original, copy)
+        objects.copy_attributes(original, copy, replaced)
 
 
 def _remove_temporary(parent: int) -> None:

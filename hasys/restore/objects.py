@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
 from hasys.model.directory_exclusions import EXCLUDED, Exclusion, child_exclusion
+from hasys.util.altered_names import alter
 
 CHUNK_BYTES = 256 << 10
 """The unit in which files are compared and written. A chunk of zeros becomes a hole."""
@@ -76,12 +77,16 @@ def list_replicated(directory: int, exclusion: Exclusion) -> Iterator[tuple[str,
 
 
 def is_same_type(first_parent: int, second_parent: int, name: str) -> bool:
-    """Return whether both directories have the entry, with the same file type, device number and link target."""
+    """Return whether both directories have the entry, with the same file type, device number and link target.
+
+    The first may come from a backup, which may have altered the target.
+    """
     first, second = find(first_parent, name), find(second_parent, name)
     if first is None or second is None or stat.S_IFMT(first.st_mode) != stat.S_IFMT(second.st_mode):
         return False
     if stat.S_ISLNK(first.st_mode):
-        return os.readlink(name, dir_fd=first_parent) == os.readlink(name, dir_fd=second_parent)
+        present = os.readlink(name, dir_fd=second_parent)
+        return os.readlink(name, dir_fd=first_parent) in (present, alter(present))
     return first.st_rdev == second.st_rdev
 
 
@@ -142,13 +147,17 @@ def _next_data(fd: int, offset: int, size: int) -> int:
         return size
 
 
-def copy_attributes(source: int, target: int) -> bool:
-    """Copy the owner, extended attributes, ACLs, mode and modification time. Return whether any of them differed."""
+def copy_attributes(source: int, target: int, replaced: int | None = None) -> bool:
+    """Copy the owner, extended attributes, ACLs, mode and modification time. Return whether any of them differed.
+
+    ``replaced`` is the object whose place a new ``target`` will take.
+    """
     wanted, present, path = os.fstat(source), os.fstat(target), f"/proc/self/fd/{target}"
     # A change of owner clears capabilities and setuid bits, and an ACL changes the mode. Hence this order.
     if is_changed := (wanted.st_uid, wanted.st_gid) != (present.st_uid, present.st_gid):
         os.chown(path, wanted.st_uid, wanted.st_gid)
     wanted_xattrs, present_xattrs = _read_xattrs(source), _read_xattrs(target)
+    wanted_xattrs = _keep_originals(wanted_xattrs, present_xattrs if replaced is None else _read_xattrs(replaced))
     for name in present_xattrs.keys() - wanted_xattrs.keys():
         os.removexattr(path, name)
     for name, value in wanted_xattrs.items() - present_xattrs.items():
@@ -159,6 +168,13 @@ def copy_attributes(source: int, target: int) -> bool:
     if is_changed := is_changed or wanted.st_mtime_ns != present.st_mtime_ns:
         os.utime(path, ns=(wanted.st_atime_ns, wanted.st_mtime_ns))
     return is_changed
+
+
+def _keep_originals(wanted: dict[str, bytes], present: dict[str, bytes]) -> dict[str, bytes]:
+    """Keep the attributes whose names a backup has altered. Many names have one altered form, so no value is moved."""
+    originals = {name: value for name, value in present.items() if name not in wanted and alter(name) in wanted}
+    duplicates = {(alter(name), value) for name, value in originals.items()}
+    return dict(wanted.items() - duplicates) | originals
 
 
 def _read_xattrs(fd: int) -> dict[str, bytes]:

@@ -1,0 +1,48 @@
+"""Test links and extended attributes in CP949, which restic 0.14 alters."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hasys.restore.files import Overlay
+from hasys.restore.mirror import Mirror
+from hasys.restore.objects import opened
+
+INTACT, ALTERED = os.fsdecode("문서".encode("cp949")), "\ufffd" * 4
+
+
+def build(root: Path, name: str, value: bytes = b"1") -> Path:
+    root.mkdir()
+    (root / "link").symlink_to(name)
+    for file, content in (("same", ""), ("changed", root.name)):
+        (root / file).write_text(content)
+        os.setxattr(root / file, f"user.{name}", value)
+    return root
+
+
+@pytest.mark.parametrize("is_whole", [True, False], ids=["group", "files"])
+@pytest.mark.parametrize(
+    ("present", "value", "link", "xattrs"),
+    [
+        (INTACT, b"1", INTACT, {INTACT: b"1"}),
+        (INTACT, b"2", INTACT, {INTACT: b"2", ALTERED: b"1"}),
+        (INTACT + "x", b"1", ALTERED, {ALTERED: b"1"}),
+    ],
+    ids=["intact", "other-value", "other-name"],
+)
+def test_altered_form_replaces_no_original(
+    tmp_path: Path, is_whole: bool, present: str, value: bytes, link: str, xattrs: dict[str, bytes]
+) -> None:
+    staged, live = build(tmp_path / "staged", ALTERED), build(tmp_path / "live", present, value)
+    with opened(None, str(staged)) as source, opened(None, str(live)) as target:
+        if is_whole:
+            Mirror(source, target).run(None)
+        else:
+            Overlay("shop", str(live), source, target, [str(live)], None).apply()
+    assert (os.readlink(live / "link"), (live / "changed").read_text()) == (link, "staged")
+    for file in (live / "same", live / "changed"):
+        names = (name for name in os.listxattr(file) if name.startswith("user."))
+        assert {name.removeprefix("user."): os.getxattr(file, name) for name in names} == xattrs
