@@ -38,7 +38,7 @@ class Source:
 
     def describe(self, zone: tzinfo | None = UTC) -> str:
         """Describe the source. None stands for the time zone of this machine."""
-        time = f"{datetime.fromtimestamp(self.time, UTC).astimezone(zone):%Y-%m-%d %H:%M:%S %Z}"
+        time = describe_time(self.time, zone)
         if self.copy:
             return msg("data_restore.kept_copy", "the data of {time}, kept on {node}", time=time, node=self.node)
         return msg("data_restore.backup", "backup {id} of {time}", id=self.backup[:8], time=time)
@@ -150,6 +150,11 @@ class RestoredFiles:
     restored: int = 0
     quarantined: int = 0
     """The number of present versions that went to the quarantine."""
+
+
+def describe_time(time: float, zone: tzinfo | None = None) -> str:
+    """Return a time as a plan shows it, by default in the time zone of this machine."""
+    return f"{datetime.fromtimestamp(time, UTC).astimezone(zone):%Y-%m-%d %H:%M:%S %Z}"
 
 
 def describe_way_out(group: str, problem: object) -> str:

@@ -16,11 +16,11 @@ from hasys.backup.repository import open_repository
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
+from hasys.model.data_restore import describe_time
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.preparation import StandbyPlan
 from hasys.model.protected_paths import is_within
-from hasys.model.snapshots import format_time
 from hasys.node.bare_restore import stages
 from hasys.node.bare_restore.adaptation import adapt, list_addresses
 from hasys.node.bare_restore.old_cluster import find_running_nodes
@@ -103,7 +103,7 @@ class Plan:
                 cluster=source.snapshot.cluster,
                 names=", ".join(self.nodes),
                 id=source.snapshot.short_id,
-                time=format_time(source.snapshot.time),
+                time=describe_time(source.snapshot.time),
             )
             yield from (concat("- ", line) for line in self._describe_group(source))
             for plan in self.node_plans.get(source.name, ()):
@@ -117,7 +117,7 @@ class Plan:
                 "bare_restore.plan_directories", "restore the directories {paths} ({size})", paths=paths, size=size
             )
         for spec in layouts.databases(own).values():
-            target = format_time(time) if time else msg("postgresql_restore.target_latest", "the end of the WAL")
+            target = describe_time(time) if time else msg("postgresql_restore.target_latest", "the end of the WAL")
             yield msg(
                 "bare_restore.plan_database", "restore PostgreSQL {name} to {target}", name=spec.cluster, target=target
             )

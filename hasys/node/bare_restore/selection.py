@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from hasys.model.coded_messages import msg
+from hasys.model.data_restore import describe_time
 from hasys.model.errors import Refused
-from hasys.model.snapshots import UNDO, Snapshot, find_mass_change, format_time
+from hasys.model.snapshots import UNDO, Snapshot, find_mass_change
 
 
 def list_history(snapshots: Sequence[Snapshot], chosen: Snapshot) -> list[Snapshot]:
@@ -32,7 +33,7 @@ def _describe_mass_change(snapshots: Sequence[Snapshot], chosen: Snapshot) -> st
         "that ({time}), add '--backup {id}'",
         group=chosen.group,
         paths=", ".join(change.found_in[-1].mass_changes[:3]),
-        time=format_time(intact.time),
+        time=describe_time(intact.time),
         id=intact.short_id,
     )
 
@@ -51,7 +52,7 @@ def _describe_rival(snapshots: Sequence[Snapshot], history: Sequence[Snapshot]) 
         "last one of the older cluster {cluster} ({time}), add '--backup {id}'",
         group=chosen.group,
         cluster=rival.cluster,
-        time=format_time(rival.time),
+        time=describe_time(rival.time),
         id=rival.short_id,
     )
 

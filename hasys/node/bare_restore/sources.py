@@ -8,8 +8,9 @@ from pathlib import Path
 
 from hasys.backup.repository import Repository
 from hasys.model.coded_messages import msg
+from hasys.model.data_restore import describe_time
 from hasys.model.errors import NotFound, Refused
-from hasys.model.snapshots import Snapshot, format_time, select_snapshot
+from hasys.model.snapshots import Snapshot, select_snapshot
 from hasys.node.bare_restore import selection
 from hasys.node.kit.download import Kit, open_kit
 from hasys.node.kit.relations import has_own_backups, list_needed, select_group
@@ -102,7 +103,7 @@ class SourceSearch:
                             "bare_restore.earlier_kit",
                             "backup {id} has only the data, so the settings and the software are those of {time}",
                             id=snapshot.short_id,
-                            time=format_time(item.time),
+                            time=describe_time(item.time),
                         )
                     )
                 return kit

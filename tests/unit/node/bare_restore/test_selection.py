@@ -1,7 +1,10 @@
 """The choice of the snapshots from which lost groups come back."""
 
+from datetime import UTC, datetime
+
 import pytest
 
+from hasys.model.data_restore import Source
 from hasys.model.errors import Refused
 from hasys.model.snapshots import INTACT_LABEL, UNDO, Snapshot
 from hasys.node.bare_restore.selection import describe_doubts, list_lost_groups
@@ -53,3 +56,9 @@ def test_groups_of_several_clusters_must_be_named() -> None:
     assert list_lost_groups(snapshots, ["mail"], None) == snapshots[:1] == list_lost_groups(snapshots, [], 1.0)
     with pytest.raises(Refused, match=pattern("bare_restore.several_clusters")):
         list_lost_groups(snapshots, [], None)
+
+
+def test_times_read_as_in_a_restore_in_place() -> None:
+    snapshots, time = build(".M"), f"{datetime.fromtimestamp(0, UTC).astimezone():%Y-%m-%d %H:%M:%S %Z}"
+    assert has_message(Source().describe(None), "data_restore.backup", time=time)
+    assert has_message(describe_doubts(snapshots, snapshots[-1])[0], "bare_restore.mass_change", time=time)
