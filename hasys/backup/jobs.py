@@ -64,6 +64,7 @@ class Summary:
     """The share of overwritten and removed files in each directory where it is unusual."""
     intact_time: float = 0.0
     """The time of the last survey before those changes began."""
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from functools import cache
 from typing import NamedTuple
 
 from hasys.backup.jobs import Summary
+from hasys.util.altered_names import note_backup
 
 DIRECTORY_SAMPLES, SUBDIRECTORY_SAMPLES, MAX_SUBDIRECTORIES = 1000, 50, 100
 MIN_SUBDIRECTORY_FILES = 20
@@ -132,7 +133,8 @@ def take_survey(directories: Sequence[str], time: float, references: Sequence[Su
             mass_changes[os.fsencode(path).decode(errors="replace")], began = loss.share, min(began, loss.time)
         if path in areas:
             areas[path] = replace(record, files=areas[path].files, samples=areas[path].samples)
-    return Survey(time, areas), Summary(files, sizes, changed / (total or 1), mass_changes, began)
+    notes = note_backup(directories)
+    return Survey(time, areas), Summary(files, sizes, changed / (total or 1), mass_changes, began, notes)
 
 
 def _judge(area: Area, comparison: _Comparison, since: float, threshold: float) -> tuple[Area, Loss | None]:

@@ -150,6 +150,7 @@ class RestoredFiles:
     restored: int = 0
     quarantined: int = 0
     """The number of present versions that went to the quarantine."""
+    notes: tuple[str, ...] = ()
 
 
 def describe_time(time: float, zone: tzinfo | None = None) -> str:

@@ -31,6 +31,7 @@ from hasys.restore.files import Overlay
 from hasys.restore.mirror import Mirror, concurrent_syncs, walk, weigh
 from hasys.restore.objects import opened
 from hasys.restore.records import STAGED, Copy, Layout, Tree, read_record, write_record
+from hasys.util.altered_names import note_restore
 from hasys.util.files import sync_directory
 from hasys.util.quarantine import Origin, Quarantine, has_space
 from hasys.util.waiting import Attempts
@@ -76,6 +77,7 @@ class Workspace:
 
     def seal(self, copy: Copy) -> Copy:
         """Make the staged copy durable, and only then record it as complete."""
+        copy = replace(copy, notes=copy.notes + self._note_altered(copy))
         copy = replace(copy, trees=tuple(replace(tree, weight=self._weigh(tree)) for tree in copy.trees))
         for tree in copy.trees:
             self._sync(tree.location)
@@ -196,7 +198,9 @@ class Workspace:
                     overlays[path].keep_present(directory)
                 self._quarantine(path, f"{area}/{_PARTIAL_DIR}")
             return RestoredFiles(
-                sum(overlay.apply() for overlay in overlays.values()), sum(map(len, displaced.values()))
+                sum(overlay.apply() for overlay in overlays.values()),
+                sum(map(len, displaced.values())),
+                self._note_altered(copy),
             )
 
     # ---- places
@@ -273,6 +277,9 @@ class Workspace:
 
     def _exclusion(self, path: str, more: Iterable[str] = ()) -> Exclusion:
         return parse_exclusions((*self._directories[path].exclude, *more))
+
+    def _note_altered(self, copy: Copy) -> tuple[str, ...]:
+        return note_restore({tree.path: str(self._reach(tree.location)) for tree in copy.trees})
 
     def _weigh(self, tree: Tree) -> int:
         with opened(None, str(self._reach(tree.location))) as root:

@@ -153,7 +153,7 @@ class AgentHost:
                 tuple(summary.mass_changes)[:20], previous.id if previous else "", labels, summary.files,
                 summary.sizes,
             )  # fmt: skip
-            return await self._upload(description, view, earlier), warnings
+            return await self._upload(description, view, earlier), [*warnings, *summary.notes]
 
     def _has_store(self) -> bool:
         return self._agent.guard.has_leader and not self._agent.cache.stale

@@ -24,6 +24,7 @@ from hasys.restore import export
 from hasys.restore.records import Call, Copy, Layout, Reply
 from hasys.restore.workspace import WATCH_SECONDS, Workspace
 from hasys.util import async_commands, dataclass_json
+from hasys.util.altered_names import note_restore
 from hasys.util.commands import UNTIL_STALLED
 from hasys.util.files import read_or_empty
 from hasys.util.waiting import Attempts
@@ -108,7 +109,10 @@ class Copies:
                 lambda: repository.restore(snapshot.id, target.partial, selected or snapshot.directories),
                 lambda: _watch_target(target),
             )
-            return RestoredFiles(await to_thread.run_sync(target.finish, 0 if selected else snapshot.files))
+            notes = await to_thread.run_sync(note_restore, {out: str(target.partial)})
+            return RestoredFiles(
+                await to_thread.run_sync(target.finish, 0 if selected else snapshot.files), notes=notes
+            )
         finally:
             with anyio.CancelScope(shield=True):
                 await to_thread.run_sync(target.close)

@@ -7,9 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from hasys.backup.survey import take_survey
+from hasys.directories.control_protocol import Directory
 from hasys.restore.files import Overlay
 from hasys.restore.mirror import Mirror
 from hasys.restore.objects import opened
+from hasys.restore.records import Copy, Layout, Tree
+from hasys.restore.workspace import Workspace
+from tests.support.messages import has_message
 
 INTACT, ALTERED = os.fsdecode("문서".encode("cp949")), "\ufffd" * 4
 
@@ -46,3 +51,28 @@ def test_altered_form_replaces_no_original(
     for file in (live / "same", live / "changed"):
         names = (name for name in os.listxattr(file) if name.startswith("user."))
         assert {name.removeprefix("user."): os.getxattr(file, name) for name in names} == xattrs
+
+
+@pytest.mark.parametrize(("name", "count"), [(INTACT, 1), ("문서", 0)], ids=["cp949", "utf-8"])
+def test_backup_names_the_affected_files(tmp_path: Path, name: str, count: int) -> None:
+    live = build(tmp_path / "live", name)
+    notes = take_survey([str(live)], 0, [])[1].notes
+    assert [has_message(note, "group_backup.altered_names", count="3", path=f"{live}/changed") for note in notes] == [
+        True
+    ] * count
+
+
+@pytest.mark.parametrize(("name", "count"), [(ALTERED, 1), (INTACT, 0)], ids=["altered", "intact"])
+def test_restore_names_the_affected_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, count: int
+) -> None:
+    monkeypatch.setattr("hasys.restore.workspace.call_libc", lambda *_: 0)  # It would sync the whole disk.
+    monkeypatch.setattr("hasys.restore.workspace.has_space", lambda *_: True)
+    staged, live = str(build(tmp_path / "staged", name)), str(build(tmp_path / "live", INTACT))
+    layout = Layout("shop", (Directory("data", live, ()),), str(tmp_path / "state"), str(tmp_path / "index"), "")
+    workspace, copy = Workspace(layout, {live: live}, lambda _: None), Copy((Tree(live, staged),))
+    notes = workspace.seal(copy).notes
+    assert [has_message(note, "data_restore.altered_names", count="3", path=f"{live}/changed") for note in notes] == [
+        True
+    ] * count
+    assert workspace.put_back(copy, (live,)).notes == notes

@@ -320,6 +320,8 @@ def _restore_files(subject: Subject, paths: tuple[str, ...], out: str, options: 
             lambda cluster: execution.restore_files(cluster, subject.name, node, snapshot.id, paths, out)
         )
     echo(msg("cli_data_restore.files_restored", "files restored: {count}", count=result.restored))
+    for note in result.notes:
+        _warn(note)
     if result.quarantined:
         echo(
             msg(
