@@ -64,7 +64,7 @@ class LogChain:
         self._mark, self._base_logs = base.read_or_empty(HISTORY_MARK), base.list_logs()
         self._reached = int(base.time)
         self.transactions = self.first_replayed = self.last_commit = self._last_event = self._last_time = 0
-        self.changes_non_transactional_tables = False
+        self.changes_non_transactional_tables = self.changes_current_user = False
         self.errors: list[int] = []
         self.false_time = 0
         """The time of the entry that ended the replay, if its file was last written before that time, or 0."""
@@ -196,6 +196,7 @@ class LogChain:
         self.errors += entry.errors
         self.first_replayed = self.first_replayed or entry.time
         self.changes_non_transactional_tables |= entry.changes_non_transactional_table
+        self.changes_current_user |= entry.changes_current_user
 
     def _advance(self, entry: Entry) -> None:
         self._position, self._last_event, self._last_time = entry.end, entry.last_event, entry.time

@@ -27,6 +27,9 @@ _FLAGS_OFFSET, _IN_USE = 17, 1
 """The server clears this flag of the first event when it closes the file. The checksum never includes it."""
 _STANDALONE, _TRANSACTIONAL, _DDL = 1, 4, 32
 _UNKNOWN_TABLE = 1051
+_CURRENT_USER_CHANGE = re.compile(
+    rb"(?is)\s*(?:/\*[^*]*\*/\s*)*(?:(?:ALTER|RENAME|DROP)\s+USER|GRANT|REVOKE)\b.*\bCURRENT_USER\b"
+)
 _CHECKSUM_BYTES = 4
 _CHUNK_BYTES = 1 << 20
 
@@ -86,6 +89,8 @@ class Entry:
     changes_non_transactional_table: bool = False
     errors: tuple[int, ...] = ()
     """The error codes that a replay may cause. A statement is logged if it changes something before it fails."""
+    changes_current_user: bool = False
+    """In a replay, that is the temporary account instead of the original one."""
 
 
 class _Event(NamedTuple):
@@ -154,6 +159,7 @@ class LogFile:
             raise self._damaged(start)
         sequence, domain, flags = self._unpack("<QIB", event)
         origin, time, errors = (domain, event.server), event.time, list[int]()
+        changes_user = False
         while event := self._read_event(event.end):
             if event.type == EventType.GTID:
                 raise self._damaged(start)
@@ -165,10 +171,13 @@ class LogFile:
                 statement = event.body[14 + schema_bytes + status_bytes :]
                 if error or statement.startswith(b"DROP TABLE"):  # That is logged as a success if any table existed.
                     errors.append(error or _UNKNOWN_TABLE)
+                changes_user |= bool(_CURRENT_USER_CHANGE.match(statement))
                 is_last = bool(flags & _STANDALONE) or statement in (b"COMMIT", b"ROLLBACK")
             if is_last:
                 is_unprotected = not flags & (_STANDALONE | _TRANSACTIONAL | _DDL)
-                return Entry(start, event.end, time, event.type, origin, sequence, is_unprotected, tuple(errors))
+                return Entry(
+                    start, event.end, time, event.type, origin, sequence, is_unprotected, tuple(errors), changes_user
+                )
         return None
 
     def _read_required(self, position: int, expected: EventType) -> _Event:

@@ -105,6 +105,12 @@ class _Replay:
                 "check its MyISAM and Aria tables, in which a statement that ran during the backup may have been "
                 "applied twice",
             )
+        if chain.changes_current_user:
+            yield msg(
+                "mariadb_replay.current_user",
+                "check its passwords and privileges, because a change to the account CURRENT_USER() had no effect in "
+                "the replay",
+            )
         if chain.false_time:
             yield msg(
                 "mariadb_replay.false_time",
