@@ -81,9 +81,11 @@ class _Replay:
         def run_as_owner() -> int:
             namespaces.become_user(self._owner.st_uid, self._owner.st_gid)
             with _naming(self._instance):
-                server.replay(
+                notes = server.replay(
                     self._instance, self._name, self._chain.start, self._transactions, link, self._chain.errors
                 )
+            for text in notes:
+                _send(Note(text))
             return 0
 
         link.symlink_to(self._work)

@@ -49,8 +49,11 @@ GRANT PROXY ON ''@'%' TO {user}@localhost WITH GRANT OPTION;
 _BEGIN = """SET GLOBAL slave_exec_mode = IF(EXISTS(
 SELECT 1 FROM information_schema.tables WHERE engine = 'MEMORY' AND table_schema != 'information_schema'
 ), 'IDEMPOTENT', 'STRICT');
+SELECT @@global.slave_exec_mode;
 """
 """No backup has the rows of a MEMORY table, so logged changes to them cannot be applied."""
+_MODE_BYTES = 64
+"""The part of the client's output that has the result of that query."""
 _FINISH = """SET sql_log_bin = 0, sql_mode = '', autocommit = 1;
 UPDATE IGNORE mysql.roles_mapping SET User = 'root' WHERE User = '{user}';
 DROP USER IF EXISTS {user}@localhost;
@@ -65,11 +68,11 @@ _SERIES = re.compile(r"\d+\.\d+")
 
 def replay(
     instance: Instance, name: LogName, start: int, transactions: Path, work: Path, errors: Sequence[int] = ()
-) -> None:
+) -> list[str]:
     """Apply a file of transactions, which follow the position ``start`` in the database's newest log ``name``.
 
     ``work`` is an empty directory with a short path. ``errors`` has the codes with which the statements failed
-    originally. Raises ``Refused`` or ``OSError``.
+    originally. Returns notes for the user. Raises ``Refused`` or ``OSError``.
     """
     logs = LogDirectory(instance.log_directory, 0)
     _check_version(logs, name)
@@ -101,7 +104,7 @@ def replay(
         ]
         # One session does everything, because the transactions may use temporary tables or replace all accounts.
         statements = f"echo {shlex.quote(_BEGIN)} && {shlex.join([*decode, str(transactions)])} && cat"
-        script = f"{{ {statements}; }} | {shlex.join(apply)} >/dev/null"
+        script = f"{{ {statements}; }} | {shlex.join(apply)} >{shlex.quote(str(work / 'output'))}"
         with commands.Process(
             ["bash", "-o", "pipefail", "-c", script],
             timeout=commands.NO_TIMEOUT,
@@ -114,6 +117,15 @@ def replay(
             raise _failed(result.stderr)
         if wait_while_working(server.poll, logs).status:
             raise _failed(_read_server_log(work))
+    with (work / "output").open("rb") as output:
+        was_tolerant = b"IDEMPOTENT" in output.read(_MODE_BYTES)
+    note = msg(
+        "mariadb_replay.memory_tables",
+        "the database in {path} has MEMORY tables, which come back empty; the replay therefore tolerated any missing "
+        "or duplicate rows in all tables",
+        path=instance.data,
+    )
+    return [note] if was_tolerant else []
 
 
 def check_errors(client_output: str, expected: Sequence[int]) -> None:

@@ -146,6 +146,7 @@ def test_dropped_table_returns_with_every_row(history: History, monkeypatch: pyt
     notes = history.restore(tree, history.before_drop)
     assert {file.owner() for file in tree.glob("data/d/*")} == {"mysql"}, "restored settings gain no rights"
     assert all(has_message(notes, f"mariadb_replay.{code}") for code in ("done", "non_transactional", "other_files"))
+    assert has_message(notes, "mariadb_replay.memory_tables")
     assert sorted(os.listdir(tree)) == ["data", "my.cnf"]
     with running_server(tree, "--event-scheduler=OFF") as server:
         assert server.sql(CONTENT) == history.content
