@@ -1,4 +1,4 @@
-"""Test that the backup settings of a group change only on purpose."""
+"""Test that the backup settings of a group change only on purpose, and that a restore keeps its resources."""
 
 import pytest
 
@@ -6,8 +6,9 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.model.cluster_level import BACKUPS
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
 from tests.support.messages import pattern
-from tests.support.store.builders import group
+from tests.support.store.builders import delay, group
 
 pytestmark = pytest.mark.anyio
 SETTINGS = {"repository": "/srv/backups", "secrets": "a", "every": {}, "keep": {"seconds": 7200}, "append_only": True}
@@ -62,3 +63,20 @@ async def test_settings_need_their_level(cluster):
 def test_editor_can_omit_the_settings_but_not_remove_them():
     assert not list(check_editor_changes(group("web"), web(**SETTINGS), None, ()))
     assert list(check_editor_changes(web(repository="none"), web(**SETTINGS), None, ()))
+
+
+async def test_prune_waits_for_an_unfinished_restore(cluster):
+    async def report(unfinished):
+        stored = await client.get("Group", "web")
+        stored.group.status.restore.unfinished = unfinished
+        command = store_pb2.Command(mutations=[store_pb2.Mutation(put_status=stored)])
+        cluster.members["n1"].engine.apply_now(command.SerializeToString())
+
+    client = await cluster.client()
+    await client.apply([group("web"), delay("a")])
+    await report(unfinished=True)
+    with pytest.raises(Invalid, match=pattern("data_restore.partly_restored")):
+        await client.apply([group("web")], prune=True)
+    await client.apply([group("web"), delay("a")], prune=True)
+    await report(unfinished=False)
+    assert (await client.apply([group("web")], prune=True)).results[-1].action == "pruned"

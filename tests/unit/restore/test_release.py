@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+from importlib import import_module
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
+import anyio
 import pytest
+from click.testing import CliRunner
 
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
+from hasys.model.cluster_level import BACKUPS
 from hasys.model.data_restore import CHANGING, Marker, Source
 from hasys.model.errors import Refused
 from hasys.node import restored_data
 from hasys.node.standalone import mode
+from hasys.reconciler.restores.context import RestoreContext
+from hasys.reconciler.restores.service import GroupRestores
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.unprotect import find_holder
+from hasys.workflows.restores import execution, planning
 from tests.support.messages import has_message, pattern
 
 CODE = "data_restore.partly_restored"
@@ -52,3 +59,23 @@ def test_node_neither_leaves_nor_runs_standalone(monkeypatch: pytest.MonkeyPatch
     with pytest.raises(Refused, match=pattern(CODE)):
         restored_data.check_no_restore(SimpleNamespace(name="n1"))
     assert has_message(mode._find_obstacle(stored, objects, is_named=True), CODE)
+
+
+def test_advised_command_ends_the_outdated_status_of_a_degraded_group(monkeypatch: pytest.MonkeyPatch) -> None:
+    stored, ref = group(phase="Degraded"), Ref("Group", "", "shop")
+    view = Mock(group={"shop": stored}.get, list=lambda *_: [], members_of=lambda _: {})
+    advised = str(Invalid(check_deletion(ref, view))).split("'")[-2].split()
+    context = RestoreContext(MagicMock(node="n1", **{"cache.groups": {"shop": stored}}), "shop")
+    subject = planning.Subject(stored, (pb.ReplicatedDirectory(spec={"path": "/srv"}),), frozenset({"n1"}), BACKUPS)
+    command = import_module("hasys.cli.commands.data.restore")
+    monkeypatch.setattr(context, "write", AsyncMock())
+    monkeypatch.setattr(command, "run_even_alone", lambda work: anyio.run(work, None))
+    monkeypatch.setattr(planning, "load_subject", AsyncMock(return_value=subject))
+    monkeypatch.setattr(execution, "run_operation", AsyncMock(return_value=pb.Operation(status={"state": "Succeeded"})))
+    monkeypatch.setattr(
+        execution, "call_step", lambda _, __, call, ___: GroupRestores(context).arm(call.arguments["marker"])
+    )
+
+    assert CliRunner().invoke(command.restore, advised[3:], input="y\n", catch_exceptions=False).exit_code == 0
+    stored.status.restore.CopyFrom(context.status)
+    assert check_deletion(ref, view) == []
