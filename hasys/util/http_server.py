@@ -10,6 +10,7 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 log = logging.getLogger(__name__)
@@ -88,11 +89,21 @@ class HttpServer:
             log.info("%s: listening on port %d", self._name, self.port)
             self.ready.set()
             try:
-                async with server:
-                    await server.serve_forever()
+                await asyncio.Future()
             finally:
-                for writer in self._connections:
-                    writer.transport.abort()
+                await self._close(server)
+
+    async def _close(self, server: asyncio.Server) -> None:
+        """asyncio leaks a connection that it has just accepted if the server closes before the next loop iteration."""
+        try:
+            with suppress(NotImplementedError):  # The event loop of Windows has no readers.
+                for listener in server.sockets:
+                    asyncio.get_running_loop().remove_reader(listener)
+            await asyncio.sleep(0)
+        finally:
+            server.close()
+            for writer in self._connections:
+                writer.transport.abort()
 
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if len(self._connections) >= MAX_CONNECTIONS:
