@@ -719,12 +719,14 @@ def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_pa
         "{apiVersion: hasys/v1, kind: ScheduledJobs, metadata: {name: jobs, group: db}, spec: {timers: [dump.timer]}}"
     )
     config = SimpleNamespace(name="n2", cluster="shop", path=tmp_path / "node.yaml")
+    config.me = SimpleNamespace(runs_groups=True)
     with prepared(Scenario("", (SERVICE, "apply jobs.yaml"))) as cluster:
         cluster.patch.setattr("hasys.model.scheduled_jobs.CONFIG_DIR", str(tmp_path))
         for module in ("protect.orphaned_jobs", "uninstall"):
             cluster.patch.setattr(f"hasys.cli.commands.{module}.load_local_config", lambda *_: config)
         cluster.patch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
         cluster.patch.setattr("hasys.cli.commands.uninstall.install", lambda **_: None)
+        cluster.patch.setattr("hasys.reconciler.cluster.persistent_object_cache.read_objects", lambda _: [])
         assert "'hasys unprotect db'" in cluster.must_run("delete", "group", "db")
         assert cluster.run("unprotect", "db", "--yes").exit_status == 1  # This machine has no gate.
         Path("db").mkdir()
