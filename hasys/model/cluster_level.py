@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+ONLINE_SETTINGS = 34
+"""The cluster supports changes of its settings while it runs, and the other features that levels.md lists."""
 BACKUPS = 33
 """Groups can be backed up with restic, and restored."""
 LARGE_DATA = 32
@@ -102,7 +104,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = BACKUPS
+HIGHEST_FEATURE_LEVEL = ONLINE_SETTINGS
 """The highest level of a feature or an operation type in this module."""
 
 
