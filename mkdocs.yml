@@ -218,7 +218,6 @@ nav:
       - development/features.md
       - development/matrix.md
       - development/threats.md
-      - development/proofs.md
       - development/releasing.md
       - development/benchmarks.md
       - Decision records:

@@ -1,8 +1,8 @@
 """Map claims to the tests that prove them. A test is marked with ``@proves("S1a", "A14")``.
 
-The documentation derives its lists from these marks::
+Usage::
 
-    python -m tests.proofs               write docs/development/proofs.md
+    python -m tests.proofs               list the tests of each id
     python -m tests.proofs S1a row-4     run the tests for these ids; pytest options follow "--"
 
 An id is a guarantee in docs/concepts/guarantees.md (S1a), a feature in docs/development/features.md (A14), or a row in
@@ -16,28 +16,15 @@ import re
 import sys
 from collections.abc import Iterable, Iterator
 from functools import cache
-from itertools import groupby
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 TESTS_DIR = Path(__file__).parent
-PROOFS_PAGE = TESTS_DIR.parent / "docs" / "development" / "proofs.md"
 SCENARIOS_DIR = TESTS_DIR / "scenarios" / "data"
 _PROVES = re.compile(r"^# Proves: (.+)$", re.M)
 _ID = re.compile(r"(\D+?)(\d+)?(\w?)")
-_HEADING = """\
-# Tests by claim
-
-This page lists the tests that prove each claim of the documentation. A heading is the ID of a
-[guarantee](../concepts/guarantees.md) (S1a), a [feature](features.md) (A14), a row of the
-[failover matrix](matrix.md) (row-4), a [threat](threats.md) (T1) or another tested property, such as `bounds`.
-
-Do not edit this page. `python -m tests.proofs` generates it from the `@proves` marks on the tests. To run the tests for
-one claim, pass its ID: `python -m tests.proofs S1a`.
-
-"""
 
 
 def proves(*ids: str) -> pytest.MarkDecorator:
@@ -60,11 +47,6 @@ class Proof(NamedTuple):
         if self.file.endswith(".txt"):
             return f"tests/scenarios/test_scenarios.py::test_scenario_matches_recorded_output[{Path(self.file).stem}]"
         return f"{self.file}::{self.test}" if self.test else self.file
-
-    def description(self) -> str:
-        """Return the name of the test as readable text."""
-        name = Path(self.file).stem if self.file.endswith(".txt") else self.test.removeprefix("test_")
-        return name.replace("_", " ").replace("-", " ") or "every test of the file"
 
 
 @cache
@@ -108,22 +90,10 @@ def _relative_path(path: Path) -> str:
     return path.relative_to(TESTS_DIR.parent).as_posix()
 
 
-def render_page() -> str:
-    """Return the content of docs/development/proofs.md."""
-    parts = [_HEADING]
-    for id, claim_proofs in proofs().items():
-        parts.append(f"## {id}\n\n")
-        for file, tests in groupby(claim_proofs, key=lambda proof: proof.file):
-            claims = "; ".join(proof.description() for proof in tests)
-            parts.append(f"- [{Path(file).name}](../../{file}): {claims}\n")
-        parts.append("\n")
-    return "".join(parts).rstrip("\n") + "\n"
-
-
 def main(arguments: list[str]) -> int:
-    """Write the page, or run the tests for the given ids."""
+    """List all tests, or run those for the given ids."""
     if not arguments:
-        PROOFS_PAGE.write_text(render_page(), "utf-8")
+        sys.stdout.writelines(f"{id} {proof.node_id()}\n" for id, tests in proofs().items() for proof in tests)
         return 0
     ids, options = arguments, []
     if "--" in arguments:
@@ -131,7 +101,7 @@ def main(arguments: list[str]) -> int:
         ids, options = arguments[:separator], arguments[separator + 1 :]
     by_id = proofs()
     if unknown := [id for id in ids if id not in by_id]:
-        sys.stderr.write(f"nothing is marked with {', '.join(unknown)}; see {PROOFS_PAGE.name} for what there is\n")
+        sys.stderr.write(f"nothing is marked with {', '.join(unknown)}; omit the ids to list them all\n")
         return 2
     node_ids = dict.fromkeys(proof.node_id() for id in ids for proof in by_id[id])
     return pytest.main(["-q", *options, *node_ids])

@@ -16,7 +16,7 @@ from hasys.cli.main import app
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests import ROOT
-from tests.proofs import PROOFS_PAGE, proofs, render_page
+from tests.proofs import proofs
 from tests.support.cli.command_parsing import usage_errors
 
 TEST_REFERENCE = re.compile(r"`(tests/[\w./-]+?\.(?:py|txt))(?:::(\w+))?`")
@@ -49,8 +49,10 @@ def test_every_guarantee_has_test() -> None:
     assert [guarantee for guarantee in guarantees if guarantee not in proofs()] == []
 
 
-def test_proofs_page_matches_test_markers() -> None:
-    assert PROOFS_PAGE.read_text("utf-8") == render_page(), "run: python -m tests.proofs"
+def test_every_threat_and_the_limits_of_the_store_have_tests() -> None:
+    threats = re.findall(r"\bT\d+\b", (ROOT / "docs/development/threats.md").read_text("utf-8"))
+    assert len(threats) > 70
+    assert [claim for claim in (*threats, "bounds") if claim not in proofs()] == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda p: str(p.relative_to(ROOT)))
