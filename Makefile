@@ -415,7 +415,7 @@ web-check: $(CALLS)  ## suite: the type checks, style checks and unit tests of t
 
 # The directories are prerequisites too, so that the removal of a page causes a build.
 # Without the dot, "docs" would mean the target below.
-$(HELP): $(STAMP) mkdocs.yml $(wildcard *.md examples/*.yaml) $(shell find docs/. tools/manual/theme) $(wildcard tools/manual/*.py)
+$(HELP): $(STAMP) mkdocs.yml $(wildcard *.md examples/*.yaml) $(shell find docs/. tools/manual/theme) $(wildcard tools/manual/*.* hasys/cli/manual/*.py)
 	@$(BIN)/python -m tools.manual
 
 docs: $(STAMP)  ## build the manual as a site in out/site, and as the web manager's help; ARGS="--serve" serves it on 127.0.0.1

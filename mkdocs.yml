@@ -45,12 +45,7 @@ markdown_extensions:
   - toc: {permalink: true, toc_depth: 3}
 
 plugins:
-  - search:
-      # Each search term matches as a prefix, so a Korean word is found with any particle after it. The pipeline has no
-      # trimmer, which would remove Hangul.
-      lang: en
-      pipeline: [stopWordFilter]
-      separator: '[\s\-,:;!?=\[\]()"/]+|\.(?!\d)|&[lg]t;'
+  - search                         # It adds the search box. The hooks replace its index and its worker.
 
 nav:
   - Home:

@@ -25,6 +25,9 @@ from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url, write_file
 
+from hasys.cli.manual import search, vocabulary
+from hasys.cli.manual.former_names import FORMER_PAGE_NAMES
+
 log = logging.getLogger("mkdocs.hooks.manual")
 
 _ROOT_PAGE_PREFIX = "project/"
@@ -33,7 +36,7 @@ _PROMPT = re.compile(r"([a-z][\w-]*)# (.*)")
 _INLINE_SCRIPT = re.compile(r"<script>(.*?)</script>", re.S)
 _UNUSED_THEME_FILE = re.compile(r"assets/(.*\.map|javascripts/lunr/.*|images/favicon\.png)")
 _MARK = Path(__file__).resolve().parents[2] / "web/public/mark.svg"
-_SEARCH_QUERIES = Path(__file__).with_name("search_queries.js")
+SEARCH_WORKER = Path(__file__).with_name("search_worker.js")
 
 
 class RepositoryLinks(Extension, Treeprocessor):
@@ -145,13 +148,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> None:
-    path = _links(config).page = page.file.src_uri
+    _links(config).page = page.file.src_uri
     config.mdx_configs.setdefault("toc", {})["slugify"] = forge_slugifier()
-    if path == "development/proofs.md":  # It lists the names of hundreds of tests, which match almost any word.
-        page.meta["search"] = {"exclude": True}
-    elif path.startswith(("development/", "examples/", "reference/rpcs.md", _ROOT_PAGE_PREFIX)):
-        # Most readers are administrators. A match in a title counts 1,000 times, so a higher value has little effect.
-        page.meta["search"] = {"boost": 0.0005}
+    page.meta["search"] = {"exclude": True}  # on_post_build writes the index.
 
 
 def on_page_context(context: dict[str, Any], page: Page, config: MkDocsConfig, nav: object) -> None:
@@ -172,17 +171,58 @@ def on_post_page(output: str, page: Page, config: MkDocsConfig) -> str:
 
 @event_priority(-100)  # The search plugin writes the index in the same event.
 def on_post_build(config: MkDocsConfig) -> None:
-    """Extend the search worker, and write the script with which the search works without a web server.
+    """Replace the search worker and its index, and write the script with which the search works without a web server.
 
     The theme's own offline plugin loads a script from another host.
     """
     site = Path(config.site_dir)
     (worker,) = site.glob("assets/javascripts/workers/search.*.js")
-    source = _SEARCH_QUERIES.read_text("utf-8") + worker.read_text("utf-8")
+    source = SEARCH_WORKER.read_text("utf-8")
     worker.write_text(source, "utf-8")
-    index = (site / "search/search_index.json").read_text("utf-8")
+    index = json.dumps(build_search_index(Path(config.docs_dir)), ensure_ascii=False)
+    (site / "search/search_index.json").write_text(index, "utf-8")
     script = f"var __index = {index};\nvar __searchWorker = {json.dumps(source)};\n"
     (site / "search/search_index.js").write_text(script, "utf-8")
+    _write_redirects(site)
+
+
+def build_search_index(docs: Path) -> dict[str, Any]:
+    """Return the settings and the sections for the search worker."""
+    sections = []
+    for path in sorted(docs.rglob("*.md")):
+        page, slugify = path.relative_to(docs).with_suffix("").as_posix(), forge_slugifier()
+        for number, section in enumerate(search.split_pages({page: path.read_text("utf-8")})):
+            anchor = slugify(section.heading, "-")
+            sections.append(
+                {
+                    "location": f"{page}.html#{anchor}" if number else f"{page}.html",
+                    "page": page,
+                    "pageTitle": section.page_title,
+                    "title": section.heading,
+                    "text": section.text,
+                    "weight": section.weight,
+                }
+            )
+    settings = {
+        "englishEndings": vocabulary.ENGLISH_ENDINGS,
+        "koreanEnding": vocabulary.KOREAN_ENDING,
+        "stopWords": vocabulary.STOP_WORDS.split(),
+        "synonyms": vocabulary.SYNONYMS.strip().splitlines(),
+        "weights": search.WEIGHTS,
+        "typicalLength": search.TYPICAL_LENGTH,
+        "optionReference": search.OPTION_REFERENCE,
+        "separator": r"[\s\-]+",  # The theme splits the query with it to highlight the words on a page.
+    }
+    return {"config": settings, "docs": sections}
+
+
+def _write_redirects(site: Path) -> None:
+    """Let bookmarks and the links in old alerts lead to the pages that have replaced theirs."""
+    for former, current in FORMER_PAGE_NAMES.items():
+        if (site / f"{current}.html").exists() and not (path := site / f"{former}.html").exists():
+            url = get_relative_url(f"{current}.html", f"{former}.html")
+            page = f'<!doctype html><meta http-equiv="refresh" content="0; url={url}"><a href="{url}">{current}</a>\n'
+            write_file(page.encode(), str(path))
 
 
 def _links(config: MkDocsConfig) -> RepositoryLinks:

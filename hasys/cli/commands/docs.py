@@ -2,82 +2,27 @@
 
 from __future__ import annotations
 
-import re
+import os
 import sys
-import unicodedata
-from collections import Counter
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from shutil import get_terminal_size
 
 import click
 
-from hasys.cli.commands.docs_former_names import FORMER_PAGE_NAMES
+from hasys.cli.manual.former_names import FORMER_PAGE_NAMES
+from hasys.cli.manual.search import Index, Section, has_hangul, split_pages
 from hasys.cli.output.markdown import reflow_markdown
-from hasys.cli.output_translation import translate
+from hasys.cli.output_translation import is_korean_selected, translate
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
 
 PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
 _SUFFIXES = (".md", ".yaml", ".json")
-_SEARCH_PATH = ("guides", "tutorial", "concepts", "reference")
+_SEARCH_PATH = ("guides", "tutorial", "advanced", "concepts", "reference")
 _HEADINGS_PER_PAGE = 3
 _PAGES_PER_HINT = 3
-
-HEADING_WEIGHT = 10
-"""The number of occurrences in the text that one occurrence in a heading is worth."""
-
-_HEADING = re.compile(r"#{1,6} +(.*)")
-_LINK = re.compile(r"\[([^\[\]]*)\]\([^()]*\)")
-_WORD_START = r"(?:(?<![A-Za-z0-9])|(?-i:(?<=[a-z])(?=[A-Z])))"
-"""Matches at the start of a word, or of a part of a camelCase name."""
-
-
-@dataclass(frozen=True, slots=True)
-class PageMatch:
-    """A page that contains the search term."""
-
-    page: str
-    headings: list[str]
-    """The headings of the sections that contain the term, best first."""
-    score: int
-
-
-def search_pages(pages: Mapping[str, str], term: str) -> list[PageMatch]:
-    """Return the pages that contain ``term`` in any case, best first. ``pages`` maps names to Markdown.
-
-    The pages for developers follow all others.
-    """
-    words = unicodedata.normalize("NFC", term).split()
-    if not words:
-        return []
-    # "RPO" must not find "purpose". Korean joins words into compounds, so a Korean term may begin anywhere.
-    start = _WORD_START if words[0][0].isascii() and words[0][0].isalnum() else ""
-    pattern = re.compile(start + r"\s+".join(map(re.escape, words)), re.IGNORECASE)
-    matches = []
-    for page, text in pages.items():
-        scores = Counter[str]()
-        for heading, body in _split_sections(_LINK.sub(r"\1", text)):
-            if score := HEADING_WEIGHT * len(pattern.findall(heading)) + len(pattern.findall(body)):
-                scores[heading] += score
-        if scores:
-            matches.append(PageMatch(page, [heading for heading, _ in scores.most_common() if heading], scores.total()))
-    return sorted(matches, key=lambda match: (match.page.startswith("development/"), -match.score, match.page))
-
-
-def _split_sections(text: str) -> Iterator[tuple[str, str]]:
-    """Yield each heading with the text up to the next one. A comment in a code block is not a heading."""
-    heading, body, in_code = "", list[str](), False
-    for line in text.splitlines():
-        in_code ^= line.lstrip().startswith("```")
-        if not in_code and (match := _HEADING.fullmatch(line)):
-            yield heading, "\n".join(body)
-            heading, body = match[1], []
-        else:
-            body.append(line)
-    yield heading, "\n".join(body)
+_PAGES_PER_SEARCH = 8
 
 
 def list_pages() -> list[str]:
@@ -115,28 +60,50 @@ def _page_path(name: str) -> Path:
     return path if path.suffix in _SUFFIXES[1:] else path.with_name(f"{path.name}.md")
 
 
-def _search_manual(term: str) -> list[PageMatch]:
-    """Return the pages that contain ``term``, or none if it has the form of a page's path.
+def read_sections() -> list[Section]:
+    """Return the sections that the search covers."""
+    paths = {name: _page_path(name) for name in list_pages()}
+    return list(split_pages({name: path.read_text("utf-8") for name, path in paths.items() if path.suffix == ".md"}))
+
+
+def _search_manual(query: str) -> dict[str, list[Section]]:
+    """Return the matching sections by page, best first, or none if ``query`` has the form of a page's path.
 
     A mistyped path must fail, because scripts redirect pages and examples into files.
     """
-    paths = {name: _page_path(name) for name in list_pages()}
-    directories = ("docs/", *{name.partition("/")[0] + "/" for name in paths if "/" in name})
-    if term.startswith(directories) or term.endswith(".md"):
-        return []
-    return search_pages({name: path.read_text("utf-8") for name, path in paths.items() if path.suffix == ".md"}, term)
+    directories = ("docs/", *{name.partition("/")[0] + "/" for name in list_pages() if "/" in name})
+    if query.startswith(directories) or query.endswith(".md"):
+        return {}
+    matches: dict[str, list[Section]] = {}
+    korean = has_hangul(query) or is_korean_selected(sys.stdout, os.environ)
+    for section in Index(read_sections(), korean=korean).search(query):
+        matches.setdefault(section.page, []).append(section)
+    return matches
 
 
-def _format_matches(term: str, matches: list[PageMatch]) -> str:
+def _format_matches(term: str, matches: dict[str, list[Section]]) -> str:
+    """Return the text of the best section, followed by the list of the best pages."""
+    best = next(iter(matches.values()))[0]
     introduction = msg(
         "cli_docs.search_results",
-        "no page is named {term!r}, but these pages mention it; print one with 'hasys docs PAGE'",
+        "These pages match {term!r} best. Print one with 'hasys docs PAGE'.",
         term=term,
     )
-    lines = [translate(introduction), ""]
-    for match in matches:
-        lines += [match.page, *(f"    {heading}" for heading in match.headings[:_HEADINGS_PER_PAGE])]
+    lines = [_fit_terminal(f"# {best.heading} ({best.page})\n\n{best.text}\n"), translate(introduction), ""]
+    for page, sections in list(matches.items())[:_PAGES_PER_SEARCH]:
+        lines += [page, *(f"    {section.heading}" for section in sections[:_HEADINGS_PER_PAGE])]
     return "\n".join(lines) + "\n"
+
+
+def _fit_terminal(markdown: str) -> str:
+    return reflow_markdown(markdown, get_terminal_size().columns) if sys.stdout.isatty() else markdown
+
+
+def _select_translation(requested: str, page: str) -> str:
+    """Return the Korean version of a page if the user reads Korean and has not named the page's directory."""
+    korean = f"ko/{page.removeprefix('guides/')}"
+    is_wanted = "/" not in requested and is_korean_selected(sys.stdout, os.environ)
+    return korean if is_wanted and _page_path(korean).exists() else page
 
 
 def _former_name_hint(requested: str, page: str) -> str:
@@ -151,7 +118,7 @@ def _former_name_hint(requested: str, page: str) -> str:
                 "for the cluster's health, run 'hasys status'; for health checks, run 'hasys docs guides/monitors'",
             )
         )
-    elif others := [match.page for match in _search_manual(requested) if match.page != page][:_PAGES_PER_HINT]:
+    elif others := [other for other in _search_manual(requested) if other != page][:_PAGES_PER_HINT]:
         lines.append(msg("cli_docs.see_also", "see also: {pages}", pages=", ".join(others)))
     return "".join(f"{translate(line, err=True)}\n" for line in lines)
 
@@ -176,10 +143,10 @@ def docs(page: str, listed: bool) -> None:
     name = resolve_page(requested)
     hint = "" if name is None else _former_name_hint(requested, name)
     if name is not None:
-        path = _page_path(name)
+        path = _page_path(_select_translation(requested, name))
         text = path.read_text("utf-8")
-        if sys.stdout.isatty() and path.suffix == ".md":
-            text = reflow_markdown(text, get_terminal_size().columns)
+        if path.suffix == ".md":
+            text = _fit_terminal(text)
     elif matches := _search_manual(page):
         text = _format_matches(page, matches)
     else:

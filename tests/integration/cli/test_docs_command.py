@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from hasys.cli.commands.docs import list_pages, resolve_page
-from hasys.cli.commands.docs_former_names import FORMER_PAGE_NAMES
+from hasys.cli.manual.former_names import FORMER_PAGE_NAMES
 from tests import ROOT
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english

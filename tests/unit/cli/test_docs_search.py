@@ -6,7 +6,11 @@ import unicodedata
 
 import pytest
 
-from hasys.cli.commands.docs import search_pages
+from hasys.cli.manual.search import Index, split_pages
+
+
+def search(pages, query, *, korean=False):
+    return [(section.page, section.heading) for section in Index(split_pages(pages), korean=korean).search(query)]
 
 
 @pytest.mark.parametrize(
@@ -19,22 +23,39 @@ from hasys.cli.commands.docs import search_pages
         ("절체", "자동절체를", True),
         (unicodedata.normalize("NFD", "절체"), "절체", True),
         ("split brain", "A split\nbrain.", True),
+        ("service down", "The service is down.", True),
+        ("stopped policies", "Stop the policy.", True),
+        ("vip", "The virtual IP.", True),
+        ("port", "A portable port.", True),
+        ("certif", "Certificates", True),
+        ("인증서를 갱신하려면", "인증서는 스스로 갱신됩니다.", True),
+        ("인증서갱신", "인증서를 갱신합니다.", True),
+        ("서버가 죽었어요", "노드 장애", True),
+        ("how do I", "How do I", False),
+        ("lease of apples and pears", "A lease.", False),
         ("a.*", "abc", False),
         ("fencing", "See [this](fencing.md).", False),
     ],
 )
 def test_term_matches_words_of_the_visible_text(term: str, text: str, is_found: bool) -> None:
-    assert bool(search_pages({"page": text}, term)) == is_found
+    assert bool(search({"concepts/page": f"# Title\n{text}"}, term)) == is_found
 
 
-def test_headings_outrank_text_and_developer_pages_come_last() -> None:
+def test_headings_outrank_text_and_developer_pages_are_left_out() -> None:
     pages = {
         "development/a": "# Lease\n## Lease again",
         "guides/b": "# B\nlease lease\n```\n# a comment\nlease\n```",
         "guides/c": "# C\nlease\n## Other\n## Leases",
     }
-    assert [(match.page, match.headings) for match in search_pages(pages, "lease")] == [
-        ("guides/c", ["Leases", "C"]),
-        ("guides/b", ["B"]),
-        ("development/a", ["Lease", "Lease again"]),
-    ]
+    assert search(pages, "lease") == [("guides/c", "Leases"), ("guides/b", "B"), ("guides/c", "C")]
+
+
+def test_all_words_outrank_many_repeats_of_one() -> None:
+    pages = {"guides/a": "# A\n" + "lease " * 20, "guides/b": "# B\nThe lease has expired."}
+    assert search(pages, "expired lease")[0] == ("guides/b", "B")
+
+
+@pytest.mark.parametrize(("korean", "first"), [(False, "guides/a"), (True, "ko/a")])
+def test_task_page_in_one_language_precedes_the_reference(korean: bool, first: str) -> None:
+    pages = dict.fromkeys(("reference/a", "guides/a", "ko/a"), "# DRBD")
+    assert [page for page, _ in search(pages, "drbd", korean=korean)] == [first, "reference/a"]

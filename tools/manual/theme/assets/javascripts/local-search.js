@@ -12,3 +12,10 @@ if (location.protocol === "file:") {
     }
   };
 }
+
+// The worker cannot see the page, but a search from a Korean page must find the Korean pages even for "MariaDB".
+window.Worker = class extends Worker {
+  postMessage(message) {
+    super.postMessage({ ...message, language: document.documentElement.lang });
+  }
+};
