@@ -10,8 +10,8 @@ kind: PostgreSQL
 metadata: {name: ledger-db, group: ledger}
 spec:
   cluster: 15/main             # The name that pg_lsclusters shows, the same on every node.
-  firstCopy: n1                # This node's data is used at the first start and copied to the others.
-  alone: GoOn                  # Keep serving with one replica. With Wait, commits wait for a second one.
+  initialPrimary: n1           # This node's data is used at the first start and copied to the others.
+  withoutStandby: Continue     # Keep serving with one replica. With Wait, commits wait for a second one.
   sharedConfig: true           # The standbys follow the primary's configuration files.
 ---
 # The address for writes. It comes up once the database acknowledges commits.
@@ -35,7 +35,7 @@ spec: {address: 192.0.2.161/24, interface: eth0}
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: ledger-read-copy, group: ledger-read}
-spec: {copy: {group: ledger, database: ledger-db, maxLag: 10s}, on: All, action: Prefer, interval: 1s}
+spec: {replica: {group: ledger, database: ledger-db, maxLag: 10s}, on: All, action: Prefer, interval: 1s}
 ---
 # An address whose clients stay connected while the database moves. It needs the package pgbouncer on both nodes, and a
 # group of its own, so that it does not move with the database.

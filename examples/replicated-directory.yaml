@@ -9,9 +9,9 @@ kind: ReplicatedDirectory
 metadata: {name: orders-data, group: orders}
 spec:
   path: /var/lib/mysql
-  firstCopy: n1                # This node's files are used at the first start and copied to the others.
+  initialPrimary: n1           # This node's files are used at the first start and copied to the others.
   exclude: ["*.pid"]           # These files stay local to each server.
-  joinLimit: 200MB/s           # Leaves bandwidth for clients during a resync.
+  resyncLimit: 200MB/s         # Leaves bandwidth for clients during a resync.
   compareLimit: 50MB/s         # Leaves disk time for clients during the weekly comparison.
   compareHours: {begin: "22:00", end: "06:00"}
 ---

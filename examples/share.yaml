@@ -7,7 +7,7 @@ spec: {nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]}
 apiVersion: hasys/v1
 kind: ReplicatedDirectory
 metadata: {name: files-data, group: files}
-spec: {path: /srv/files, firstCopy: n1}
+spec: {path: /srv/files, initialPrimary: n1}
 ---
 apiVersion: hasys/v1
 kind: VirtualIP

@@ -15,6 +15,7 @@ from hasys.api.server.permissions import PERMISSION_TABLE as API_PERMISSIONS
 from hasys.lease.group_hold_rules import EXTENSION_DESCRIPTIONS
 from hasys.lease.group_hold_rules import RULES_BY_POLICY as RIGHTS
 from hasys.model.event_catalog import CATALOG
+from hasys.model.terms import standard_path, standard_term
 from hasys.node.telemetry.metrics import ALL_METRICS as METRICS
 from hasys.placement.role_table import ROLE_TABLE, AutomationPolicy, GroupSituation
 
@@ -76,10 +77,16 @@ def render_events() -> str:
         "|---|---|---|---|---|---|",
     ]
     lines += [
-        f"| {r.name} | {r.severity} | `{r.template}` | {r.meaning} | {r.advice or r.no_advice} | {r.measures} |"
+        f"| {_with_api_name(standard_term(r.name), r.name)} | {r.severity} | `{r.template}` | {r.meaning} "
+        f"| {r.advice or r.no_advice} | {r.measures} |"
         for r in CATALOG.values()
     ]
     return "\n".join(lines) + "\n"
+
+
+def _with_api_name(term: str, name: str) -> str:
+    """Return a standard term with its name in JSON, if that differs. The plugins in web/plugins read both."""
+    return term if term == name else f"{term} (JSON: {name})"
 
 
 def render_rights() -> str:
@@ -208,9 +215,9 @@ def _field_rows(message: Descriptor, path: str) -> list[str]:
         default = field.rule.default_value if field.rule.default_value != "{}" else ""
         meaning = PROTO_COMMENTS[message.name].fields.get(field.name, "").replace("|", "\\|")
         cells = (
-            f"`{field_path}`",
+            _with_api_name(f"`{standard_path(field_path)}`", f"`{field_path}`"),
             _describe_type(field),
-            f"`{default}`" if default else "",
+            f"`{standard_term(default)}`" if default else "",
             _describe_rule(field),
             meaning,
         )
@@ -228,7 +235,7 @@ def _describe_type(field: FieldInfo) -> str:
     if field.message is not None:
         return "mapping"
     if field.descriptor.enum_type is not None:
-        return " or ".join(value.name for value in field.descriptor.enum_type.values)
+        return " or ".join(standard_term(value.name) for value in field.descriptor.enum_type.values)
     type_names = {FieldDescriptor.TYPE_STRING: "text", FieldDescriptor.TYPE_BOOL: "true or false"}
     return "mapping of text" if field.map else type_names.get(field.descriptor.type, "integer")
 
@@ -255,10 +262,10 @@ def _describe_rule(field: FieldInfo) -> str:
 
 
 def _describe_unions(message: Descriptor, path: str) -> list[str]:
-    json_names = {field.name: field.json_name for field in fields_of(message)}
+    spellings = {field.name: field.standard_name for field in fields_of(message)}
     return [
         f"{'Exactly' if required else 'At most'} one of "
-        + ", ".join(f"`{path}.{json_names[name]}`" for name in names)
+        + ", ".join(f"`{path}.{spellings[name]}`" for name in names)
         + "."
         for names, required in exclusive_field_sets(message)
     ]

@@ -10,6 +10,7 @@ from typing import IO, Any
 
 import click
 
+from hasys.model.terms import standard_term
 from hasys.portable.host import user_language
 from hasys.util.i18n import korean_catalog
 
@@ -21,9 +22,9 @@ _KOREAN_LOCALE = re.compile(r"(?:ko|kor|korean)(?![a-z])", re.IGNORECASE)
 
 def translate(text: str, *, err: bool = False) -> str:
     """Return ``text`` in the language that is selected for standard output, or for standard error if ``err`` is set."""
-    return (
-        korean_catalog().translate(text) if is_korean_selected(sys.stderr if err else sys.stdout, os.environ) else text
-    )
+    if is_korean_selected(sys.stderr if err else sys.stdout, os.environ):
+        return korean_catalog().translate(text)
+    return standard_term(text)
 
 
 def echo(text: str, *, err: bool = False) -> None:

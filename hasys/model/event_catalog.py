@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 
 from hasys.model.coded_messages import msg
+from hasys.model.terms import standard_term
 from hasys.model.value_class import value_class
 
 
@@ -1030,6 +1031,8 @@ def format_message(name: str, /, **values: object) -> str:
 
     A missing value raises ``KeyError``, so that a template and its callers cannot drift apart unnoticed.
     """
+    if name == "ProblemResolved":  # Its cause is the reason of an earlier event.
+        values["cause"] = standard_term(str(values["cause"]))
     return msg(f"event.{name}", get_reason(name).template, **values)[:MAX_MESSAGE_CHARS]
 
 

@@ -333,13 +333,13 @@ def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "")
     """Derive the in-sync set of a group for which the store has no record.
 
     ``metadata`` must cover *all* nodes of the group, with None for a node that has no replica yet. ``first`` names the
-    replica to begin with (``spec.firstCopy``). It applies if no replica has metadata, or if the metadata belongs to a
+    replica to begin with (``spec.initialPrimary``). It applies if no replica has metadata, or if that belongs to a
     group that was deleted.
     """
     recorded = {node: meta for node, meta in metadata.items() if meta is not None and meta.copies.generation}
     if not recorded:
         if first not in metadata:
-            raise Refused(msg("in_sync_set.no_first_copy", "no initial replica is specified; set spec.firstCopy"))
+            raise Refused(msg("in_sync_set.no_first_copy", "no initial replica is specified; set spec.initialPrimary"))
         return CopySet({first: ""}, generation=1, permitted=first)
     newest_generation = max(meta.copies.generation for meta in recorded.values())
     newest_sets = [meta.copies for meta in recorded.values() if meta.copies.generation == newest_generation]
@@ -372,7 +372,7 @@ def _choose_replica_after_recreation(metadata: Mapping[str, ReplicaMetadata | No
                 msg(
                     "in_sync_set.modified_after_deletion",
                     "the files on {names} changed after the group was deleted; choose which to keep, for "
-                    "example with spec.firstCopy: {node}",
+                    "example with spec.initialPrimary: {node}",
                     names=_join_names(modified),
                     node=min(modified),
                 )
@@ -382,7 +382,7 @@ def _choose_replica_after_recreation(metadata: Mapping[str, ReplicaMetadata | No
         raise Refused(
             msg(
                 "in_sync_set.first_copy_unreported",
-                "spec.firstCopy names {node}, which has not reported a replica",
+                "spec.initialPrimary names {node}, which has not reported a replica",
                 node=first,
             )
         )
@@ -391,7 +391,7 @@ def _choose_replica_after_recreation(metadata: Mapping[str, ReplicaMetadata | No
         raise Refused(
             msg(
                 "in_sync_set.first_copy_outdated",
-                "spec.firstCopy names {node}, but only {names} had all changes when the group was deleted; "
+                "spec.initialPrimary names {node}, but only {names} had all changes when the group was deleted; "
                 "change or remove that field",
                 node=first,
                 names=_join_names(last.members),
@@ -401,7 +401,7 @@ def _choose_replica_after_recreation(metadata: Mapping[str, ReplicaMetadata | No
         raise Refused(
             msg(
                 "in_sync_set.first_copy_unmodified",
-                "spec.firstCopy names {node}, but only the files on {names} changed after the group was "
+                "spec.initialPrimary names {node}, but only the files on {names} changed after the group was "
                 "deleted; change that field, or use the older files with 'hasys failover --force --accept-loss'",
                 node=first,
                 names=_join_names(modified),

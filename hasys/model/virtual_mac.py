@@ -23,7 +23,7 @@ def egress_hook_message() -> str:
     """Return why a node without the netdev egress hook cannot send from another MAC address."""
     return msg(
         "address_filter.needs_egress_hook",
-        "virtualMAC and 'wayIn: Multicast' need the netdev egress hook, which this node's kernel or nftables lacks; "
+        "virtualMAC and 'ingress: Multicast' need the netdev egress hook, which this node's kernel or nftables lacks; "
         "remove the setting, or upgrade to Linux 5.16 and nftables 1.0.2",
     )
 

@@ -17,6 +17,7 @@ from hasys.api.schema.string_formats import check_label
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
+from hasys.model.terms import standard_answer
 from hasys.modules.parameter_types import PARSERS, Value
 from hasys.util.install_hints import placeholder
 
@@ -58,6 +59,23 @@ class Parameter:
     """Whether the value may be empty."""
     advanced: bool = False
     """Whether the parameter takes its detected or default value without a prompt."""
+    module: str = ""
+    """The name of the module that defines the parameter."""
+
+    @property
+    def standard_name(self) -> str:
+        """The name that users read. Answers are stored under ``name``."""
+        return standard_answer(self.module, self.name)[0]
+
+    @property
+    def standard_choices(self) -> list[str]:
+        return [self.standard_value(choice) for choice in self.choices]
+
+    def standard_value(self, value: str) -> str:
+        return standard_answer(self.module, self.name, value)[1]
+
+    def describe_condition(self) -> str:
+        return ", ".join("=".join(standard_answer(self.module, name, value)) for name, value in self.when.items())
 
     def parse(self, text: str) -> Value:
         """Parse a value. Raises ``Refused`` with the problem and the expected format."""
@@ -73,7 +91,7 @@ class Parameter:
                     "module_parameter.invalid_choice",
                     "{value!r} is not one of {names}",
                     value=text[:40],
-                    names=", ".join(self.choices),
+                    names=", ".join(self.standard_choices),
                 )
             )
         return text
@@ -197,7 +215,7 @@ class _ModuleParser:
         included = [
             part for key in self.expect_list(fields.get("include", []), "include") if (part := self.load_part(str(key)))
         ]
-        parameters = tuple(self.parse_parameters(fields.get("parameters", [])))
+        parameters = tuple(self.parse_parameters(fields.get("parameters", []), name))
         own = {parameter.name for parameter in parameters}  # these override included parameters
         parameters += tuple(
             inherited for part in included for inherited in part.parameters if inherited.name not in own
@@ -224,7 +242,7 @@ class _ModuleParser:
             self.errors.append(msg("module_definition.unknown_part", "include: unknown part {name!r}", name=name))
         return part
 
-    def parse_parameters(self, raw: object) -> Iterator[Parameter]:
+    def parse_parameters(self, raw: object, module: str) -> Iterator[Parameter]:
         seen: set[str] = set()
         for n, item in enumerate(self.expect_list(raw, "parameters")):
             location = f"parameters[{n}]"
@@ -268,6 +286,7 @@ class _ModuleParser:
                 scalar_to_text(fields.get("default", "")), choices,
                 tuple(map(str, self.expect_list(fields.get("find", []), f"{location}: find"))),
                 self.parse_condition(fields, location), fields.get("optional") is True, fields.get("advanced") is True,
+                module,
             )  # fmt: skip
             if parameter.default:
                 try:

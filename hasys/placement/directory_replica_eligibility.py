@@ -311,7 +311,7 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
             return msg(
                 "placement.directory_may_be_on_absent_node",
                 "the directories are empty, and their files may be on {names}; to start without them, set "
-                "spec.firstCopy: {node}",
+                "spec.initialPrimary: {node}",
                 names=", ".join(awaited),
                 node=next(node for node in nodes if node not in missing),
             )
@@ -331,7 +331,7 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
         return msg(
             "placement.directory_files_on_several_nodes",
             "several nodes have files in the directories ({names}); choose which to keep, for example with "
-            "spec.firstCopy: {node}",
+            "spec.initialPrimary: {node}",
             names=", ".join(with_files),
             node=with_files[0],
         )

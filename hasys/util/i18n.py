@@ -15,6 +15,7 @@ from gettext import GNUTranslations
 from pathlib import Path
 
 from hasys.model.coded_messages import PROGRAM_OUTPUT, CodedText
+from hasys.model.terms import standard_term
 from hasys.util.i18n_english_text_matching import TemplateMatcher
 
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
@@ -49,6 +50,7 @@ class Catalog:
                 self.templates[code], self._translations[code] = template, translation
             else:
                 self._labels[key] = translation
+        self._labels = {standard_term(label): text for label, text in self._labels.items()} | self._labels
 
     def translate(self, text: str) -> str:
         """Return the translation of a message or a label. Unknown text, names and program output stay unchanged."""

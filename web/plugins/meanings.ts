@@ -16,7 +16,7 @@ export function parseFieldDescriptions(page: string): Record<string, string> {
     if (summary && !summary.startsWith('|')) descriptions[kind] = summary
     for (const line of section.split('\n')) {
       const cells = line.replace(/ \|$/, '').split(' | ')
-      const field = /^\| `(spec\.[^`]+)`$/.exec(cells[0] ?? '')?.[1]
+      const field = /^\| (?:\S+ \(JSON: )?`(spec\.[^`]+)`\)?$/.exec(cells[0] ?? '')?.[1]
       const text = cells.slice(4).join(' | ').trim()
       if (field && text) descriptions[`${kind} ${field}`] = text
     }

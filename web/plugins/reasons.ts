@@ -4,11 +4,10 @@ import type { Plugin } from 'vite'
 
 const MODULE_ID = 'virtual:reasons'
 
-export function parseReasons(page: string): [reason: string, text: string][] {
-  return [...page.matchAll(/^\| (\w+) \| \w+ \| `([^`]+)` \|/gm)].map(([, reason = '', text = '']) => [
-    reason,
-    text,
-  ])
+/** Return the name of each reason in the API, its template, and the term that users read. */
+export function parseReasons(page: string): [reason: string, text: string, term: string][] {
+  const rows = page.matchAll(/^\| (\w+)(?: \(JSON: (\w+)\))? \| \w+ \| `([^`]+)` \|/gm)
+  return [...rows].map(([, term = '', reason = term, text = '']) => [reason, text, term])
 }
 
 /** Provide the reasons as `import reasons from 'virtual:reasons'`. */

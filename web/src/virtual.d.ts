@@ -3,7 +3,7 @@ declare module 'virtual:labels' {
   export default translations
 }
 declare module 'virtual:reasons' {
-  const eventTemplates: [reason: string, text: string][]
+  const eventTemplates: [reason: string, text: string, term: string][]
   export default eventTemplates
 }
 declare module 'virtual:meanings' {

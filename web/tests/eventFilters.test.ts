@@ -4,7 +4,7 @@ import { formatLocalTime, parseLocalTime } from '../src/state/timeZone'
 
 test('the severity filter replaces only the severity terms of a search', () => {
   const query = setSeverityFilter('grade:critical "disk full" node:n1', 'problems')
-  expect(query).toBe('"disk full" node:n1 -grade:Normal')
+  expect(query).toBe('"disk full" node:n1 -severity:Normal')
   expect([query, 'grade:critical', 'node:n1', 'grade:Normal grade:Warning'].map(getSeverityFilter)).toEqual([
     'problems',
     'Critical',

@@ -63,8 +63,9 @@ test('a time range survives a round trip through the URL', () => {
 
 test('event reasons are parsed from the reference page', () => {
   expect(parseReasons('| reason |\n|---|\n| NodeLost | Warning | `{node} is lost: {cause}` | x |')).toEqual([
-    ['NodeLost', '{node} is lost: {cause}'],
+    ['NodeLost', '{node} is lost: {cause}', 'NodeLost'],
   ])
+  expect(parseReasons('| New (JSON: Old) | Normal | `text` | x |')).toEqual([['Old', 'text', 'New']])
 })
 
 test('adding months crosses year boundaries', () => {

@@ -16,6 +16,7 @@ from hasys.model.coded_messages import concat, encode_codes, join_texts, msg, re
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import Code
+from hasys.model.terms import standard_path
 from hasys.model.value_class import value_class
 from hasys.v1 import api_pb2
 
@@ -59,7 +60,9 @@ class Fault:
         return api_pb2.Fault(key=self.ref.key(), field=self.field, message=self.message, code=self.code, codes=codes)
 
     def __str__(self) -> str:
-        return escape_to_one_line(join_texts(": ", filter(None, (str(self.ref), self.field, self.message))))
+        return escape_to_one_line(
+            join_texts(": ", filter(None, (str(self.ref), standard_path(self.field), self.message)))
+        )
 
 
 class Invalid(Refused):

@@ -10,6 +10,7 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import group_of
 from hasys.api.schema.protobuf_time_conversion import nanoseconds
 from hasys.model.coded_messages import msg
+from hasys.model.terms import api_reason, standard_term
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -66,7 +67,7 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
             )
     since = nanoseconds(event_filter.since) if event_filter.HasField("since") else None
     until = nanoseconds(event_filter.until) if event_filter.HasField("until") else None
-    types, reasons = frozenset(event_filter.types), frozenset(event_filter.reasons)
+    types, reasons = frozenset(event_filter.types), frozenset(map(api_reason, event_filter.reasons))
     nodes, groups, text = frozenset(event_filter.nodes), frozenset(event_filter.groups), event_filter.text.casefold()
 
     def matches(obj: pb.Object) -> bool:
@@ -93,4 +94,4 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
 
 
 def _searchable_text(event: pb.Event) -> tuple[str, ...]:
-    return event.message, event.cause, event.reason, event.actor, event.regarding.name
+    return event.message, event.cause, event.reason, standard_term(event.reason), event.actor, event.regarding.name

@@ -14,6 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 from hasys.api.schema.protobuf_time_conversion import format_duration, nanoseconds, parse_duration
 from hasys.api.schema.string_formats import FORMAT_CHECKS
 from hasys.model.coded_messages import msg
+from hasys.model.terms import standard_field
 from hasys.model.value_class import value_class
 from hasys.v1 import rules_pb2
 
@@ -37,7 +38,9 @@ class FieldInfo:
     name: str
     """The name in Python and in the schema."""
     json_name: str
-    """The name in manifests, in lowerCamelCase."""
+    """The name in JSON and in the paths of faults, in lowerCamelCase."""
+    standard_name: str
+    """The name that users read. Manifests may have this name or ``json_name``."""
     descriptor: FieldDescriptor
     rule: rules_pb2.Rule
     repeated: bool
@@ -90,6 +93,7 @@ def _field_info(descriptor: FieldDescriptor) -> FieldInfo:
     return FieldInfo(
         name=descriptor.name,
         json_name=str(descriptor.json_name),
+        standard_name=standard_field(descriptor.full_name.split(".")[-2], str(descriptor.json_name)),
         descriptor=descriptor,
         rule=rule,
         repeated=bool(descriptor.is_repeated),
@@ -222,7 +226,7 @@ def _compiled_checks(
         for f in fields.values()
     ]
     unions = [
-        ({fields[name].descriptor: fields[name].json_name for name in names}, required)
+        ({fields[name].descriptor: fields[name].standard_name for name in names}, required)
         for names, required in exclusive_field_sets(descriptor)
     ]
     return checks, unions

@@ -27,6 +27,7 @@ from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntax
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.terms import standard_path, standard_term
 from hasys.v1 import objects_pb2 as pb
 
 __all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "to_json", "to_yaml"]
@@ -55,11 +56,12 @@ class ManifestFault:
     """The object, as far as the manifest identifies it."""
     field: str
     message: str
+    has_api_names: bool = False
+    """Whether the manifest spells a field as the API does. The fault is then shown in that spelling too."""
 
     def __str__(self) -> str:
-        return escape_to_one_line(
-            concat(self.file, f":{self.line}: ", f"{self.field}: " if self.field else "", self.message)
-        )
+        path = self.field if self.has_api_names else standard_path(self.field)
+        return escape_to_one_line(concat(self.file, f":{self.line}: ", f"{path}: " if path else "", self.message))
 
 
 class InvalidManifest(Refused):
@@ -82,6 +84,7 @@ class _SourceLocation:
     file: str
     line: int
     lines: dict[str, int]
+    has_api_names: bool
 
     def line_of(self, path: str) -> int:
         """Return the line of a field, or of the closest enclosing field."""
@@ -104,7 +107,8 @@ class Manifests:
         origin = self._origins.get(fault.ref)
         if origin is None:
             return str(fault)
-        detail = concat(fault.field, ": ", fault.message) if fault.field else fault.message
+        path = fault.field if origin.has_api_names else standard_path(fault.field)
+        detail = concat(path, ": ", fault.message) if path else fault.message
         return escape_to_one_line(concat(origin.file, ":", origin.line_of(fault.field), ": ", detail))
 
 
@@ -159,11 +163,12 @@ class _Parser:
         self._bad_paths: set[str] = set()
         """The fields of the current object that could not be parsed."""
         self._ref = Ref("", "", "")
+        self._has_api_names = False
         self.faults: list[ManifestFault] = []
 
     def add_fault(self, line: int, path: str, message: str) -> None:
         self._bad_paths.add(path)
-        self.faults.append(ManifestFault(self._file, line, self._ref, path, message))
+        self.faults.append(ManifestFault(self._file, line, self._ref, path, message, self._has_api_names))
 
     def parse_objects(self, text: str) -> Iterator[tuple[pb.Object, _SourceLocation]]:
         """Yield the objects that have no faults, each with its source location."""
@@ -196,6 +201,7 @@ class _Parser:
             )
             return
         fault_count, self._lines, self._bad_paths = len(self.faults), {}, set()
+        self._has_api_names = False
         metadata = value.entries.get("metadata")
         group, name = (
             self._scalar_field_text(metadata, entry) if isinstance(metadata, YamlMapping) else ""
@@ -227,7 +233,8 @@ class _Parser:
                 self._parse_field(message, entry, value.entries[entry.json_name], entry.json_name)
         for name in _OUTPUT_ONLY_METADATA:
             message.metadata.ClearField(name)  # type: ignore[attr-defined]
-        obj, origin = wrap(message), _SourceLocation(self._file, value.line, self._lines)  # type: ignore[arg-type]
+        obj = wrap(message)  # type: ignore[arg-type]
+        origin = _SourceLocation(self._file, value.line, self._lines, self._has_api_names)
         self._check_schema_rules(obj, origin, has_parse_faults=bool(self._bad_paths))
         if len(self.faults) == fault_count:
             yield obj, origin
@@ -303,7 +310,7 @@ class _Parser:
             self.add_fault(value.line, path, (_type_mismatch_message(expected, value) + example))
             return
         message.SetInParent()
-        spellings = {field_info.json_name: field_info for field_info in fields.values()}
+        spellings = {name: info for info in fields.values() for name in (info.standard_name, info.json_name)}
         self._report_duplicates(value, path)
         for name, item in value.entries.items():
             child_path = f"{path}.{name}"
@@ -315,6 +322,15 @@ class _Parser:
                     msg("manifest.unknown_field", "unknown field{hint}", hint=did_you_mean_suffix(name, spellings)),
                 )
                 continue
+            child_path = f"{path}.{field_info.json_name}"
+            if name != field_info.standard_name:
+                self._has_api_names = True
+                if field_info.standard_name in value.entries:
+                    problem = msg(
+                        "manifest.both_names", "is another name for {name}: remove one", name=field_info.standard_name
+                    )
+                    self.add_fault(value.lines[name], child_path, problem)
+                    continue
             self._lines[child_path] = value.lines[name]
             self._parse_field(message, field_info, item, child_path)
 
@@ -347,7 +363,7 @@ class _Parser:
                 msg(
                     "manifest.example",
                     ": use {example}",
-                    example=suggest_yaml_list(value.text[:200], field_info.json_name),
+                    example=suggest_yaml_list(value.text[:200], field_info.standard_name),
                 )
                 if isinstance(value, Scalar)
                 else ""
@@ -428,9 +444,9 @@ class _Parser:
 
     def _parse_enum(self, field_info: field_rules.FieldInfo, value: Scalar, path: str) -> int | None:
         enum_type = field_info.descriptor.enum_type
-        names = enum_type.values_by_name if enum_type is not None else {}
-        if value.text in names:
-            return int(names[value.text].number)
+        names = {standard_term(item.name): item.number for item in enum_type.values} if enum_type is not None else {}
+        if (number := names.get(standard_term(value.text))) is not None:
+            return int(number)
         self.add_fault(
             value.line,
             path,

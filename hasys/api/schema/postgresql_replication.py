@@ -34,7 +34,8 @@ def check_replication(spec: pb.PostgreSQLSpec) -> Iterator[Problem]:
         yield (
             "spec.alone",
             msg(
-                "validation.asynchronous_cannot_wait", "must be GoOn, because asynchronous commits wait for no standby"
+                "validation.asynchronous_cannot_wait",
+                "must be Continue, because asynchronous commits wait for no standby",
             ),
         )
     if spec.HasField("max_lag") and not is_asynchronous:

@@ -16,6 +16,7 @@ from hasys.api.schema.prose_fields import CODES_FIELD, prose_fields
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_time
 from hasys.api.schema.yaml_tree import scalar_type
 from hasys.model.coded_messages import CodedText
+from hasys.model.terms import standard_manifest
 from hasys.v1 import objects_pb2 as pb
 
 _Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
@@ -51,8 +52,11 @@ def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:
     return {"apiVersion": API_VERSION, "kind": kind.name, **data}
 
 
-def manifest_of(obj: pb.Object) -> dict[str, Any]:
-    """Like :func:`to_json`, but return only what users write: the identity, the labels and the spec."""
+def manifest_of(obj: pb.Object, *, standard: bool = False) -> dict[str, Any]:
+    """Like :func:`to_json`, but return only what users write: the identity, the labels and the spec.
+
+    ``standard`` selects the terms for people instead of the names of the API.
+    """
     kind, message = kind_of(obj), unwrap(obj)
     assert kind is not None
     meta, spec = message.metadata, type(spec_of(message))()
@@ -64,12 +68,14 @@ def manifest_of(obj: pb.Object) -> dict[str, Any]:
         "labels": {key: meta.labels[key] for key in sorted(meta.labels)},
     }
     present = {key: value for key, value in identity.items() if value}
-    return {"apiVersion": API_VERSION, "kind": kind.name, "metadata": present, "spec": message_to_json(spec)}
+    data = standard_manifest(message_to_json(spec), "spec") if standard else message_to_json(spec)
+    return {"apiVersion": API_VERSION, "kind": kind.name, "metadata": present, "spec": data}
 
 
-def to_yaml(obj: pb.Object, *, status: bool = True) -> str:
-    """Return the object as YAML that can be applied again."""
-    return dump_yaml(to_json(obj, status=status))
+def to_yaml(obj: pb.Object, *, status: bool = True, standard: bool = True) -> str:
+    """Return the object as YAML that can be applied again. Without ``standard``, it has the names of the API."""
+    data = to_json(obj, status=status)
+    return dump_yaml(standard_manifest(data) if standard else data)
 
 
 def dump_yaml(data: Any) -> str:

@@ -15,6 +15,7 @@ from hasys.api.schema.user_roles import GRANTING_KINDS, Role
 from hasys.model import event_catalog
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.terms import standard_manifest
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -95,7 +96,7 @@ def _change_event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor:
     elif old is None:
         event = _new_event("ObjectCreated", actor, object=ref)
     else:
-        cause = describe_diff(before, manifest_of(new))
+        cause = describe_diff(standard_manifest(before), manifest_of(new, standard=True))
         event = _new_event("ObjectChanged", actor, object=ref, cause=cause)
         set_prose(event, cause=cause)
     if ref.kind in GRANTING_KINDS and (obj := new or old) is not None:

@@ -27,6 +27,7 @@ from hasys.cli.output_translation import echo
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
+from hasys.model.terms import replica_state
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.node_calls import CallError
 from hasys.workflows.replica_progress import compare_replicas, reporting_progress
@@ -164,18 +165,13 @@ def _replica_rows(
         yield (
             f"{group}/{resource_view.name}",
             replica.node,
-            _format_state(replica),
+            replica_state(replica.state),
             time_formatter(replica.since) if replica.HasField("since") else "-",
             format_bytes(replica.bytes_left) if replica.bytes_left else "-",
             f"{format_bytes(replica.rate)}/s" if replica.rate else "-",
             format_duration(replica.time_left) if replica.HasField("time_left") else "-",
             _format_reason(replica),
         )
-
-
-def _format_state(replica: api.CopyView) -> str:
-    """Return a replica's state. ``Joining`` has a code, because the label of that name is the state of a new member."""
-    return msg("cli_directory.state_resyncing", "Joining") if replica.state == "Joining" else replica.state
 
 
 def _format_reason(replica: api.CopyView) -> str:

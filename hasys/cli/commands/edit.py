@@ -52,7 +52,7 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
     if len(selection.targets) != 1 or not selection.has_names:
         raise click.UsageError(msg("cli_edit.one_object", "specify one object, as KIND NAME or KIND/NAME"))
     original, module_warning = run_with_client(lambda cluster: _fetch_editable(cluster, selection))
-    text = dump_yaml(manifest_of(original)).encode()
+    text = dump_yaml(manifest_of(original, standard=True)).encode()
     descriptor, name = tempfile.mkstemp(prefix="hasys-edit-", suffix=".yaml")  # Private: a manifest can hold passwords.
     with os.fdopen(descriptor, "wb") as file:
         file.write(text)

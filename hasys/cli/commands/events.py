@@ -46,6 +46,7 @@ from hasys.cli.output_translation import translate, warn
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound
+from hasys.model.terms import api_reason
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -131,6 +132,7 @@ def events(
     if "Warning" in filters.get("types", ()):  # A search for problems must include the worst ones.
         filters["types"] = sorted({*filters["types"], "Critical"})
     filters |= {name: to_timestamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
+    filters["reasons"] = map(api_reason, filters.get("reasons", ()))  # An older leader knows only these names.
     event_filter = api.EventFilter(**filters)
     if len(what) == 1 and "/" not in what[0]:
         query = _EventQuery(name_from_argument_or_option(what[0], group), event_filter=event_filter)

@@ -152,7 +152,7 @@ def _print_objects(objects: list[pb.Object], selection: Selection, output: str, 
         else:
             print_json({"apiVersion": "hasys/v1", "kind": "List", "items": [to_json(obj) for obj in objects]})
     elif output == "yaml":
-        click.echo("---\n".join(to_yaml(obj) for obj in objects), nl=False)
+        click.echo("---\n".join(to_yaml(obj, standard=False) for obj in objects), nl=False)
     elif output == "name":
         for obj in objects:
             click.echo(ref_of(obj))
@@ -210,7 +210,7 @@ def _print_change(change: api.Change, output: str, printers: dict[str, RowPrinte
     if output == "json":
         print_json({**to_json(change.object), **({"deleted": True} if deleted else {})}, compact=True)
     elif output == "yaml":
-        click.echo("---\n" + ("# deleted\n" if deleted else "") + to_yaml(change.object), nl=False)
+        click.echo("---\n" + ("# deleted\n" if deleted else "") + to_yaml(change.object, standard=False), nl=False)
     elif output == "name":
         click.echo(ref_of(change.object))
     else:

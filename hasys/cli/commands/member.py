@@ -31,6 +31,7 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unavailable
+from hasys.model.terms import standard_term
 from hasys.node import paths as node_paths
 from hasys.node.creation.init_validation import check_dns_label, parse_member
 from hasys.node.join_server import remove_member_dir
@@ -545,7 +546,7 @@ def _print_join_instructions(new: NewMember) -> None:
 def _print_membership(response: api.ChangeMemberResponse) -> None:
     if not response.members:  # An earlier attempt succeeded; its response was lost in a leader change.
         return
-    names: Sequence[str] = [f"{view.name} ({view.state})" for view in response.members]
+    names: Sequence[str] = [f"{view.name} ({standard_term(view.state)})" for view in response.members]
     echo(msg("cli_member.members", "members: {names}", names=", ".join(names)))
     for warning in get_prose(response, "warnings"):
         warn(msg("cli_member.warning", "warning: {message}", message=warning))

@@ -16,6 +16,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import detection_of, format_duration, format_elapsed, format_time
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.terms import standard_field
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -118,7 +119,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     "Monitor": (
         _GROUP,
         _NAME,
-        Column("WATCHES", lambda o: monitor_type(o.spec)),
+        Column("WATCHES", lambda o: standard_field("MonitorSpec", monitor_type(o.spec))),
         Column("ON", lambda o: mpb.MonitorSpec.Where.Name(o.spec.on)),
         Column("INTERVAL", lambda o: format_duration(o.spec.interval) or "5s"),
         Column("ACTION", lambda o: mpb.MonitorSpec.Action.Name(o.spec.action)),
@@ -144,7 +145,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     "Access": (
         _NAME,
         Column(
-            "PERSON",
+            "USER",
             lambda o: (
                 o.spec.person
                 or msg(

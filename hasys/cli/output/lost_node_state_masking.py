@@ -10,6 +10,7 @@ from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
+from hasys.model.terms import standard_term
 from hasys.v1 import objects_pb2 as pb
 
 _INACTIVE_STATES = ("", "Stopped", "Unknown", "Idle")
@@ -28,7 +29,9 @@ async def mask_stale_states(
         result.append(masked := copy_object(obj))
         for node, report in _reported_states(masked):
             if node in lost:
-                message = msg("object_table.last_reported", "{state} as last reported", state=report.state)
+                message = msg(
+                    "object_table.last_reported", "{state} as last reported", state=standard_term(report.state)
+                )
                 if report.message:
                     message += "; " + get_prose(report, "message")
                 set_prose(report, message=message)

@@ -21,6 +21,7 @@ from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.tables import MESSAGE_INDENT, Pasteable, Table, TableLayout, wrap_text
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
+from hasys.model.terms import standard_term
 from hasys.v1.api_pb2 import MemberView, NodeView
 
 TimeFormatter: TypeAlias = Callable[[Timestamp], str]
@@ -52,7 +53,7 @@ def output_option(*formats: str) -> Callable[[CommandFunction], CommandFunction]
 
 def styled_state(state: str, *, english: bool = False) -> Text:
     """Return a state in its color, translated unless ``english`` is set."""
-    return Text(state if english else translate(state), style=_STYLES.get(state, ""))
+    return Text(standard_term(state) if english else translate(state), style=_STYLES.get(state, ""))
 
 
 def format_role_and_site(member: MemberView | NodeView) -> str:

@@ -268,7 +268,7 @@ def _event_lines(snapshot: ClusterSnapshot, key: str) -> Iterator[str]:
     yield msg(
         "top.event_heading",
         "{reason} ({state}) at {time}",
-        reason=event.reason,
+        reason=translate(event.reason),
         state=event.type,
         time=format_time(event.time),
     )

@@ -53,7 +53,8 @@ _HINTS_BY_PREFIX = {
     "HA_APP_COMSRT": msg("import_v5.node_yaml_hint", "set it in node.yaml: {example}", example=_COMMON_START_EXAMPLE),
     "HA_APP_COMSHT": msg("import_v5.node_yaml_hint", "set it in node.yaml: {example}", example=_COMMON_STOP_EXAMPLE),
     "HA_APP_FCONDITION": msg(
-        "import_v5.precondition_hint", "define a Monitor for the script and list it in spec.failover.gates of the group"
+        "import_v5.precondition_hint",
+        "define a Monitor for the script and list it in spec.failover.preconditions of the group",
     ),
     "DSYNC_": msg(
         "import_v5.drbd_hint", "this is a DRBD setting; keep it in drbd.conf, where a ReplicatedVolume uses it"
@@ -195,7 +196,7 @@ def _translate_precondition(result: ImportResult, settings: dict[str, Assignment
             ),
             msg(
                 "import_v5.condition_script_required",
-                "define a Monitor for your condition script and list it in spec.failover.gates of the group:"
+                "define a Monitor for your condition script and list it in spec.failover.preconditions of the group:"
                 " {example}; exit status 0 allows the failover",
                 example=example,
             ),

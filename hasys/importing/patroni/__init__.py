@@ -72,7 +72,7 @@ def translate(
         result.record_behavior_difference(
             msg(
                 "import_patroni.leader_required",
-                "several nodes have data, so spec.firstCopy must name Patroni's last leader; set it with --leader",
+                "several nodes have data, so spec.initialPrimary must name Patroni's last leader; set it with --leader",
             )
         )
     spec |= _translate_replication(result, local, shared)

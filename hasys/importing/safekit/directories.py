@@ -59,7 +59,8 @@ def add_directories(result: ImportResult, service: Element, group: str, primary:
         result.record_behavior_difference(
             msg(
                 "import_safekit.primary_required",
-                "several nodes have files, so spec.firstCopy must name SafeKit's last primary; set it with --primary",
+                "several nodes have files, so spec.initialPrimary must name SafeKit's last primary; "
+                "set it with --primary",
             )
         )
     return names

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.farm_names import farm_of
+from hasys.model.terms import standard_term
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import objects_pb2 as pb
 
@@ -65,6 +66,7 @@ def event_index_terms(cluster: str, event: pb.Event) -> list[str]:
         translated,
         event.cause,
         _CAMEL_CASE_BOUNDARY.sub(" ", event.reason),
+        _CAMEL_CASE_BOUNDARY.sub(" ", standard_term(event.reason)),
         event.actor,
         event.node,
         regarding.name,

@@ -9,6 +9,7 @@ from hasys.api.schema.errors import Invalid
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term, parse_term
 from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import Severity
+from hasys.model.terms import SEARCH_KEYS, api_name, api_reason
 
 FILTER_FIELDS = ("reason", "node", "group", "cluster", "grade", "person")
 _MAX_TOKENS = 50
@@ -31,6 +32,7 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
     excluded: list[SearchTerm] = []
     for token in tokens:
         negated, field, value = token[1] == "-", (token[2] or "").lower(), (token[3] or token[4] or "").strip('"')
+        field = api_name(field, SEARCH_KEYS)
         if field in FILTER_FIELDS:
             if not value:
                 continue  # the user is still typing
@@ -52,7 +54,7 @@ def _terms_for_field_filter(field: str, value: str, resolve_cluster: Callable[[s
             (),
             msg(
                 "event_history.severity_invalid",
-                "grade:{value}: must be one of {names}",
+                "severity:{value}: must be one of {names}",
                 value=value[:40],
                 names=", ".join(Severity),
             ),
@@ -65,4 +67,4 @@ def _terms_for_field_filter(field: str, value: str, resolve_cluster: Callable[[s
             SearchTerm(field_term("seen", f"{cluster_id}/{group}"))
             for cluster_id in resolve_cluster(cluster) or [cluster]
         ]
-    return [SearchTerm(field_term(field, value))]
+    return [SearchTerm(field_term(field, api_reason(value) if field == "reason" else value))]

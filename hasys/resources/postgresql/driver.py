@@ -116,7 +116,7 @@ class PostgreSQLDriver(Driver):
             raise PermanentError(
                 msg(
                     "postgresql.not_first_replica",
-                    "the initial primary must be {first_node}, not {node} (spec.firstCopy)",
+                    "the initial primary must be {first_node}, not {node} (spec.initialPrimary)",
                     first_node=self._first_replica,
                     node=instance.node,
                 )

@@ -195,7 +195,7 @@ class FarmInstanceIP(Driver):
                 State.FAILED,
                 msg(
                     "virtual_ip.not_ethernet",
-                    "interface {interface} is not Ethernet; set wayIn: Balancer and use an external load balancer",
+                    "interface {interface} is not Ethernet; set ingress: Balancer and use an external load balancer",
                     interface=link.name,
                 ),
             )

@@ -31,6 +31,7 @@ from hasys.model.farm_names import node_of
 from hasys.model.message_codes import Code
 from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.terms import standard_term
 from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import group_rules, network_fault_failover, promotable_eligibility
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
@@ -599,7 +600,7 @@ def mark_unknown_if_node_lost(report: api.ResourceView | api.MonitorView, condit
     ``condition`` is None if the node's condition cannot be determined, which has the same effect.
     """
     if report.node and report.state not in ("Stopped", "Unknown") and (condition is None or condition.is_lost):
-        last = msg("group_status.last_reported", "last reported as {state}", state=report.state)
+        last = msg("group_status.last_reported", "last reported as {state}", state=standard_term(report.state))
         set_prose(report, message=join_texts("; ", filter(None, (last, get_prose(report, "message")))))
         report.state = "Unknown"
 

@@ -133,7 +133,7 @@ async def check(cluster: Client, target: Target, request: StepRequest) -> list[s
         notes.append(
             msg(
                 "major_upgrade.alone_wait",
-                "spec.alone is Wait, so commits also wait until a standby has cloned the upgraded database",
+                "spec.withoutStandby is Wait, so commits also wait until a standby has cloned the upgraded database",
             )
         )
     return [*dict.fromkeys(notes), *await _find_references(cluster, target)]

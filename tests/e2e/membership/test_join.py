@@ -70,11 +70,11 @@ def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machin
 
     hasys(n1, "switchover", GROUP, "--to", "n2")
     w.run("systemctl", "stop", "hasys-shop-w", "hasys-shop-w-store")
-    until(lambda: "Silent" in hasys(n1, "member", "list"), 30, "the witness to be missed")
+    until(lambda: "Unreachable" in hasys(n1, "member", "list"), 30, "the witness to be missed")
     with pytest.raises(LabError, match=pattern("member_workflow.would_lose_quorum", node="n2", names="w")):
         hasys(n2, "leave", "--yes")
     w.run("systemctl", "start", "hasys-shop-w")
-    until(lambda: "Silent" not in hasys(n1, "member", "list"), 30, "the witness to be back")
+    until(lambda: "Unreachable" not in hasys(n1, "member", "list"), 30, "the witness to be back")
     assert has_message(hasys(n2, "leave", "--yes"), "leave.removed")
     assert not n2.processes("hasys")
     assert n2.run("ls", "-A", "/etc/hasys") == ""

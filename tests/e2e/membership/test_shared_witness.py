@@ -87,11 +87,11 @@ def test_witness_is_shared_by_joining_and_is_upgraded_and_removed_with_its_clust
         with pytest.raises(LabError, match=pattern("join.witness_name_taken", path="/etc/hasys/shop")):
             hasys(w, *join)
         n2.run("systemctl", "stop", "hasys-shop-n2-store")
-        until(lambda: "Silent" in hasys(n1, "member", "list"), 60, "n2 to be missed")
+        until(lambda: "Unreachable" in hasys(n1, "member", "list"), 60, "n2 to be missed")
         with pytest.raises(LabError, match=pattern("shared_witness.conversion_unsafe", names="shop")):
             hasys(w, *join, "--home", "/etc/hasys/shop-2")
         n2.run("systemctl", "start", "hasys-shop-n2-store")
-        until(lambda: "Silent" not in hasys(n1, "member", "list"), 60, "n2 to be back")
+        until(lambda: "Unreachable" not in hasys(n1, "member", "list"), 60, "n2 to be back")
         assert has_message(hasys(w, *join, "--home", "/etc/hasys/shop-2"), "shared_witness.added", name="shop-2")
         assert units(w) == [UNIT]
         until(lambda: states(w) == {"shop": "Ready", "shop-2": "Ready"}, 60, "both clusters to be ready")

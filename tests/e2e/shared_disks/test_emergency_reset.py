@@ -65,7 +65,7 @@ def test_switchover_with_stuck_disk_is_rolled_back_and_names_the_holder(env: Stu
     with pytest.raises(CommandFailed, match=f"losetup -d {env.loop}"):
         env.cluster.hasys("switchover", "web")
     assert env.cluster.wait_running("web") == env.active
-    assert "MoveTurnedBack" in env.cluster.hasys("events", "-g", "web")
+    assert "MoveAborted" in env.cluster.hasys("events", "-g", "web")
 
 
 def test_isolated_node_resets_itself_before_standby_mounts_disk(env: StuckDiskCluster) -> None:

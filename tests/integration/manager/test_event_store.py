@@ -97,6 +97,8 @@ async def test_recreated_cluster_continues_under_same_name(events: EventStore) -
         ("-grade:warning", "4 3"),
         ("-group:web -reason:NodeLost", "4"),
         ("person:kim", "4"),
+        ("user:kim", "4"),
+        ("severity:critical", "3"),
         ('person:"kim via office"', "4"),
         ("점검", "4"),
         ("절체", "2"),  # from the web UI's Korean translation

@@ -209,7 +209,7 @@ def test_export_escapes_full_width_formula_prefixes(first: str) -> None:
 @pytest.mark.parametrize(
     ("call", "request_", "expected_error"),
     [
-        ("events", pb.EventsRequest(text="grade:loud"), "grade:loud"),
+        ("events", pb.EventsRequest(text="grade:loud"), "severity:loud"),
         ("events", pb.EventsRequest(after="x"), "after"),
         ("events", pb.EventsRequest(text="a " * 60), pattern("event_history.too_many_terms", limit=50)),
         ("availability", pb.AvailabilityRequest(month="2026-13"), "2026-12"),

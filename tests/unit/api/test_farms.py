@@ -106,4 +106,4 @@ def test_farm_settings_are_rejected_in_mirror_group(log: CommandLog) -> None:
     mirror, address = group("web", "n1", "n2"), vip()
     mirror.group.spec.farm.sticky = True
     address.virtual_ip.spec.way_in = pb.Relay
-    assert [line.split(": ")[1] for line in faults(log, mirror, address)] == ["spec.farm", "spec.wayIn"]
+    assert [line.split(": ")[1] for line in faults(log, mirror, address)] == ["spec.farm", "spec.ingress"]

@@ -38,7 +38,7 @@ def test_every_state_phase_and_event_type_is_translated() -> None:
 def test_joining_is_translated_differently_for_a_replica_and_a_member() -> None:
     resource = api.ResourceView(name="files", copies=[api.CopyView(node="n2", state="Joining")])
     ((_, _, state, *_),) = _replica_rows("web", resource, str)
-    assert state == "Joining"
+    assert state == "Resyncing"
     assert korean_catalog().translate(state) == "재동기화 중"
     assert korean_catalog().translate("Joining") == "참여 중"
 

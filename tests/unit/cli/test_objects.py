@@ -233,7 +233,7 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: F
     assert "n1:Primary n2:Unknown" in hasys("get", "postgresqls").stdout
     assert "n2:Unknown" in hasys("get", "monitors").stdout
     assert has_message(hasys("get", "vip", "-o", "wide").stdout, "object_table.last_reported", state="Running")
-    assert has_message(hasys("describe", "postgresql", "pg").stdout, "object_table.last_reported", state="InStep")
+    assert has_message(hasys("describe", "postgresql", "pg").stdout, "object_table.last_reported", state="InSync")
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -154,7 +154,7 @@ def test_first_copy_applies_only_when_no_replica_has_metadata() -> None:
     assert initial_set({"n1": ReplicaMetadata("d", RECORD), "n2": None}, first="n2").members == RECORD.members
     first = initial_set({"n1": None, "n2": None}, first="n2")
     assert _apply(Begin("b", "new"), first, "n2", 1).members == {"n2": "b"}
-    with pytest.raises(Refused, match="firstCopy"):
+    with pytest.raises(Refused, match="initialPrimary"):
         initial_set({"n1": None, "n2": None})
 
 

@@ -106,18 +106,19 @@ export function splitLastTerm(query: string): [before: string, term: string] {
 /** The search term for each choice of the severity filter. */
 export const SEVERITY_FILTERS: Record<string, string> = {
   all: '',
-  problems: '-grade:Normal',
-  Critical: 'grade:Critical',
-  Warning: 'grade:Warning',
-  Normal: 'grade:Normal',
+  problems: '-severity:Normal',
+  Critical: 'severity:Critical',
+  Warning: 'severity:Warning',
+  Normal: 'severity:Normal',
 }
 
-const isSeverityTerm = (term: string) => /^-?grade:/i.test(term)
+const isSeverityTerm = (term: string) => /^-?(severity|grade):/i.test(term)
 
 /** Return the choice of the severity filter that the query expresses, if there is one. */
 export function getSeverityFilter(query: string): string | undefined {
   const terms = (query.match(SEARCH_TERM) ?? []).filter(isSeverityTerm).join(' ').toLowerCase()
-  return Object.entries(SEVERITY_FILTERS).find(([, term]) => term.toLowerCase() === terms)?.[0]
+  const standard = terms.replaceAll('grade:', 'severity:') // Bookmarks can have the former key.
+  return Object.entries(SEVERITY_FILTERS).find(([, term]) => term.toLowerCase() === standard)?.[0]
 }
 
 /** Replace the severity terms of the query with those of a choice. */

@@ -133,7 +133,7 @@ def _check_virtual_mac(ref: Ref, spec: pb.VirtualIPSpec, group: pb.Group, state:
     if group.spec.mode == pb.GroupSpec.Farm:
         yield (
             "spec.virtualMAC",
-            msg("validation.farm_virtual_mac", "does not apply to a farm: remove this field, and see spec.wayIn"),
+            msg("validation.farm_virtual_mac", "does not apply to a farm: remove this field, and see spec.ingress"),
         )
     mac = _virtual_mac_of(spec)
     for other, obj in state.objects("VirtualIP"):

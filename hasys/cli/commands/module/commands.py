@@ -88,18 +88,18 @@ def show(name: str) -> None:
         print_message(localized(definition.about))
     rows = []
     for parameter in definition.parameters:
-        condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
-        kind = "|".join(parameter.choices) or parameter.type
+        condition = parameter.describe_condition()
+        kind = "|".join(parameter.standard_choices) or parameter.type
         necessity = "conditional" if condition else "required"
         default = (
             "auto-detected"
             if parameter.find and not parameter.optional
-            else parameter.default or ("-" if parameter.optional else necessity)
+            else parameter.standard_value(parameter.default) or ("-" if parameter.optional else necessity)
         )
         meaning = localized(parameter.title)
         if condition:
             meaning += " " + translate(msg("cli_module.only_with", "(only with {condition})", condition=condition))
-        rows.append((parameter.name, kind, default, meaning))
+        rows.append((parameter.standard_name, kind, default, meaning))
     print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
 
 

@@ -14,6 +14,7 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.terms import api_answer
 from hasys.modules import templates
 from hasys.modules.definition import Module, Parameter, is_condition_met
 from hasys.util import commands
@@ -30,6 +31,7 @@ def parse_set_arguments(settings: Sequence[str], module: Module) -> dict[str, st
         name, equals, value = setting.partition("=")
         if not equals:
             raise Refused(msg("cli_module.invalid_setting", "--set {setting}: expected name=value", setting=setting))
+        name, value = api_answer(module.name, name, value)
         if name not in names:
             raise Refused(
                 msg(
@@ -38,7 +40,7 @@ def parse_set_arguments(settings: Sequence[str], module: Module) -> dict[str, st
                     setting=setting,
                     module=module.name,
                     name=name,
-                    suggestion=did_you_mean_suffix(name, names),
+                    suggestion=did_you_mean_suffix(name, [known.standard_name for known in module.parameters]),
                 )
             )
         values[name] = value
@@ -60,13 +62,12 @@ def resolve_values(
     for parameter in module.parameters:
         if not is_condition_met(parameter.when, values):
             if explicit.get(parameter.name):  # An empty value asks for nothing.
-                condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
                 raise Refused(
                     msg(
                         "cli_module.parameter_not_applicable",
                         "--set {parameter}: applies only with {condition}",
-                        parameter=parameter.name,
-                        condition=condition,
+                        parameter=parameter.standard_name,
+                        condition=parameter.describe_condition(),
                     )
                 )
             continue
@@ -95,7 +96,7 @@ def resolve_values(
         try:
             parameter.parse(value)
         except Refused as e:
-            raise Refused(concat(parameter.name, ": ", e)) from None
+            raise Refused(concat(parameter.standard_name, ": ", e)) from None
         values[parameter.name] = value
     if missing:
         raise Refused("\n".join(missing))
@@ -108,16 +109,19 @@ def prompt_value(parameter: Parameter, default: str) -> str:
         click.echo(localized(parameter.help))
 
     def validate(text: str) -> str:
+        _, text = api_answer(parameter.module, parameter.name, text)
         try:
             parameter.parse(text)
         except Refused as e:
             raise click.UsageError(translate(concat(e))) from None
         return text
 
-    choices = f" ({', '.join(parameter.choices)})" if parameter.choices else ""
+    choices = f" ({', '.join(parameter.standard_choices)})" if parameter.choices else ""
     # Without a default, click would repeat the prompt after an empty answer and not say why.
     prompt = localized(parameter.title) + choices
-    return str(click.prompt(prompt, default=default, show_default=bool(default), value_proc=validate))
+    return str(
+        click.prompt(prompt, default=parameter.standard_value(default), show_default=bool(default), value_proc=validate)
+    )
 
 
 def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:

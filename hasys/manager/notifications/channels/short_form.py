@@ -16,6 +16,7 @@ from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import Severity
+from hasys.model.terms import standard_term
 
 _MAX_REASONS = 3
 
@@ -38,7 +39,7 @@ def _summarize(incident: pb.Incident) -> str:
     name = "/".join(filter(None, (incident.cluster_name, incident.group or incident.node)))
     problems = [event.reason for event in incident.events if event.type != Severity.NORMAL][:_MAX_REASONS]
     reasons = dict.fromkeys([*problems, *([headline_event(incident).reason] if incident.events else [])])
-    return subject_with_severity(incident, f"{name}: {', '.join(reasons)}")
+    return subject_with_severity(incident, f"{name}: {', '.join(map(standard_term, reasons))}")
 
 
 def _without_free_text(original: pb.Incident) -> pb.Incident:

@@ -31,10 +31,10 @@ parameters:
     title: {en: Storage type, ko: 스토리지 유형}
     help:
       en: |
-        copies: PostgreSQL streaming replication maintains a replica on every server; a standby takes over immediately.
+        streaming: PostgreSQL streaming replication maintains a replica on every server; a standby takes over immediately.
         directory, volume, disk: hasys, DRBD or shared storage provides the files; the standby must start PostgreSQL during a failover.
       ko: |
-        copies: PostgreSQL 스트리밍 복제로 노드마다 사본을 유지하므로 보조 사본이 즉시 이어받습니다.
+        streaming: PostgreSQL 스트리밍 복제로 노드마다 사본을 유지하므로 보조 사본이 즉시 이어받습니다.
         directory, volume, disk: hasys, DRBD 또는 공유 스토리지가 파일을 제공하며, 보조 사본은 장애 절체 때 PostgreSQL을 시작합니다.
   - name: alone
     type: choice
@@ -43,8 +43,8 @@ parameters:
     default: GoOn
     title: {en: When only one replica is left, ko: 사본이 하나만 남으면}
     help:
-      en: "GoOn acknowledges commits without a second replica; Wait blocks commits until a second replica is available."
-      ko: "GoOn: 다른 사본 없이 커밋을 완료합니다. Wait: 두 번째 사본이 생길 때까지 커밋을 대기시킵니다."
+      en: "Continue acknowledges commits without a second replica; Wait blocks commits until a second replica is available."
+      ko: "Continue: 다른 사본 없이 커밋을 완료합니다. Wait: 두 번째 사본이 생길 때까지 커밋을 대기시킵니다."
   - name: folder
     type: directory
     when: {data: "directory,volume,disk"}
@@ -76,7 +76,7 @@ needs:
   - test: [sh, -c, 'case $0 in /*) test -e "$0/postgresql.conf" ;; esac', <cluster>]
     else: "<cluster> is not a PostgreSQL data directory: install the version that the other server has, and create an empty cluster there"
   - test: [sh, -c, 'case $0 in /*) exit 1 ;; esac', <cluster>]
-    else: "this storage type needs Debian's layout: choose copies, or run 'hasys protect --no-module'"
+    else: "this storage type needs Debian's layout: choose streaming, or run 'hasys protect --no-module'"
     when: {data: "directory,volume,disk"}
   - test: [sh, -c, 'test "$(pg_conftool -s "${0%/*}" "${0#*/}" show ssl)" = on', <cluster>]
     else: "clients need TLS, but it is disabled in postgresql.conf: run make-ssl-cert generate-default-snakeoil, then set 'ssl = on' with that certificate"

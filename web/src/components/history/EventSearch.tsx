@@ -9,7 +9,7 @@ import { displayName } from '../../state/displayName'
 import { splitLastTerm } from '../../state/eventHistory'
 import { useSnapshot } from '../../state/liveStore'
 
-const FIELDS = ['reason', 'group', 'node', 'cluster', 'grade', 'person']
+const FIELDS = ['reason', 'group', 'node', 'cluster', 'severity', 'user']
 const SEVERITIES = ['Critical', 'Warning', 'Normal']
 const MAX_SUGGESTIONS = 12
 
@@ -82,9 +82,9 @@ function useSearchSuggestions(term: string): Suggestion[] {
         clusters.map((cluster) => cluster.id),
         t('common.cluster'),
       ),
-      ...SEVERITIES.map((severity) => ({ term: `grade:${severity}`, hint: t(`event.${severity}`) })),
-      ...eventTemplates.map(([reason, text]) => ({
-        term: `reason:${reason}`,
+      ...SEVERITIES.map((severity) => ({ term: `severity:${severity}`, hint: t(`event.${severity}`) })),
+      ...eventTemplates.map(([reason, text, term]) => ({
+        term: `reason:${term}`,
         hint: translateEventTemplate(reason, text, language).replace(/\{[^{}]+\}/g, '…'),
       })),
     ]

@@ -95,7 +95,7 @@ function EventRow({
     ['cluster', clusters.size > 1 ? entry.cluster : undefined, clusters.get(entry.cluster)?.name],
     ['group', group],
     ['node', event.node],
-    ['person', /^(controller|agent\/.*|)$/.test(event.actor) ? undefined : event.actor],
+    ['user', /^(controller|agent\/.*|)$/.test(event.actor) ? undefined : event.actor],
   ]
   return (
     <div className={classes.line} data-health={health} data-grade={event.type}>
@@ -103,7 +103,7 @@ function EventRow({
         type="button"
         className={classes.grade}
         aria-label={t('history.only', { value: t(`event.${event.type || 'Normal'}`) })}
-        onClick={() => onFilter('grade', event.type)}
+        onClick={() => onFilter('severity', event.type)}
       >
         <Icon size={16} color="var(--health)" aria-hidden />
       </button>

@@ -91,11 +91,11 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
     ),
     rule.labels,
   )
-  const reasons = eventTemplates.map(([reason, text]) => ({
+  const reasons = eventTemplates.map(([reason, text, term]) => ({
     value: reason,
     label: `${translateEventTemplate(reason, text, language)
       .replace(/: \{[^{}]+\}$/, '')
-      .replace(/\{[^{}]+\}/g, '…')} (${reason})`,
+      .replace(/\{[^{}]+\}/g, '…')} (${term})`,
   }))
   const hasScope = [rule.groups, rule.businessGroups, rule.nodes, rule.labels].some((list) => list.length)
   const renderScope = (field: 'groups' | 'businessGroups' | 'nodes' | 'labels', options: ComboboxData) =>

@@ -1,4 +1,5 @@
 // Pure functions that describe a notification rule in a sentence.
+import eventTemplates from 'virtual:reasons'
 import type { Contact, Hours, Rule } from '../../generated/hasys/manager/v1/manager_pb'
 
 type Translate = (key: string, values?: Record<string, unknown>) => string
@@ -19,7 +20,9 @@ export function describeRule(
     where: describeScope(rule, getClusterName, t),
     when: rule.hours ? describeHours(rule.hours, t) : t('notifications.always'),
   })
-  const reasons = rule.ignoredReasons.join(', ')
+  const reasons = rule.ignoredReasons
+    .map((reason) => eventTemplates.find(([name]) => name === reason)?.[2] ?? reason)
+    .join(', ')
   return reasons ? t('notifications.except', { sentence, reasons }) : sentence
 }
 
