@@ -1,0 +1,69 @@
+"""What ``hasys config set`` and ``unset`` print and ask, whatever their target is."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, field
+
+import click
+
+from hasys.cli.output.printing import print_json, print_message
+from hasys.cli.output_translation import translate, warn
+from hasys.model.coded_messages import msg
+from hasys.model.setting_changes import SettingChange
+
+
+@dataclass(slots=True)
+class ChangeOptions:
+    """The options of one invocation. Call :meth:`confirm`, and if it returns True, make the change and :meth:`done`."""
+
+    dry_run: bool = False
+    yes: bool = False
+    timeout: float = 300.0
+    output: str = "text"
+    _plan: dict[str, object] = field(default_factory=dict, init=False)
+
+    def confirm(
+        self, target: str, changes: Sequence[SettingChange], effects: Sequence[str] = (), *, disruptive: bool = False
+    ) -> bool:
+        """Show the changes and their effects, and return whether to make them.
+
+        On a terminal, a ``disruptive`` change needs a confirmation. Raises ``click.Abort`` if the user declines.
+        """
+        self._plan = {
+            "target": target,
+            "changes": [asdict(change) for change in changes],
+            "effects": list(effects) if changes else [],
+            "disruptive": disruptive and bool(changes),
+        }
+        if not changes:
+            self._finish(msg("config.unchanged", "{target} already has these settings", target=target))
+            return False
+        if self.output == "text":
+            absent = translate(msg("config.not_set", "(not set)"))
+            for change in changes:
+                click.echo(f"{change.key}: {change.old or absent} -> {change.new or absent}")
+            for effect in effects:
+                print_message(effect)
+        if self.dry_run:
+            self._finish(msg("config.dry_run", "dry run: nothing was changed"))
+            return False
+        if disruptive and not self.yes and sys.stdin.isatty():
+            question = msg("config.confirm", "Change {target} now?", target=target)
+            click.confirm(translate(question, err=True), abort=True, err=True)
+        return True
+
+    def progress(self, message: str) -> None:
+        (print_message if self.output == "text" else warn)(message)
+
+    def done(self, target: str, notes: Sequence[str] = ()) -> None:
+        """Report success. ``notes`` say what the user still has to do."""
+        self._finish(msg("config.changed", "changed the settings of {target}", target=target), notes, is_applied=True)
+
+    def _finish(self, result: str, notes: Sequence[str] = (), *, is_applied: bool = False) -> None:
+        if self.output == "json":
+            print_json({**self._plan, "applied": is_applied, "notes": list(notes)})
+            return
+        for line in (result, *notes):
+            print_message(line)
