@@ -9,7 +9,9 @@ from collections.abc import Iterator
 import click
 
 from hasys.cli import witness
+from hasys.cli.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from hasys.cli.help_format import examples_of, wrap_example
+from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import COMMANDS, app
 from tools.markdown_text import table, to_markdown
 
@@ -20,10 +22,14 @@ def walk_commands(parent: click.Context | None = None) -> Iterator[click.Context
     if isinstance(parent.command, click.Group):
         for name in parent.command.list_commands(parent):
             command = parent.command.get_command(parent, name)
-            if command is not None and not command.hidden:
+            is_former = parent.parent is None and not COMMANDS[name].section
+            if command is not None and not command.hidden and not is_former:
                 ctx = click.Context(command, info_name=name, parent=parent)
                 yield ctx
                 yield from walk_commands(ctx)
+    elif isinstance(parent.command, CommandWithForms):
+        for flag, form in parent.command.forms.items():
+            yield click.Context(form.load(), info_name=f"{parent.info_name} {flag}", parent=parent.parent)
 
 
 def render_page(notice: str) -> str:
@@ -37,13 +43,16 @@ def render_page(notice: str) -> str:
         "a value from earlier output.",
         "",
     ]
-    for section in dict.fromkeys(entry.section for entry in COMMANDS.values()):
+    for section in dict.fromkeys(entry.section for entry in COMMANDS.values() if entry.section):
         entries = [(name, entry) for name, entry in COMMANDS.items() if entry.section == section]
         lines += table(
             (section, "Purpose"), ((f"[`{name}`](#hasys-{name})", to_markdown(e.summary)) for name, e in entries)
         )
     for ctx in walk_commands():
         lines += _render_command(ctx)
+    lines += ["## Former names", "", "These commands and flags keep working, and print no warning.", ""]
+    renamed = (FORMER_COMMANDS | FORMER_FLAGS).items()
+    lines += table(("Former name", "Current spelling"), ((f"`{old}`", f"`{new}`") for old, new in renamed))
     lines += ["## The program hasys-witness", "", "Run a witness as one process, without root or a supervisor.", ""]
     return "\n".join([*lines, "```sh", witness.EXAMPLE, "```", ""])
 
@@ -54,7 +63,7 @@ def _render_command(ctx: click.Context) -> Iterator[str]:
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         is_literal = paragraph.startswith("\b")
         yield from ("```text", paragraph.lstrip("\b\n"), "```", "") if is_literal else (to_markdown(paragraph), "")
-    if isinstance(command, click.Group):
+    if isinstance(command, click.Group) and not command.invoke_without_command:
         return
     yield from ("```text", f"Usage: {' '.join([ctx.command_path, *command.collect_usage_pieces(ctx)])}", "```", "")
     options = [option for option in command.params if isinstance(option, click.Option) and not option.hidden]

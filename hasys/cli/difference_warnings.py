@@ -15,7 +15,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 differences_yes_option = click.option(
-    "--yes", is_flag=True, help="Do not ask for confirmation, even if the other node differs from the Active."
+    "-y", "--yes", is_flag=True, help="Do not ask for confirmation, even if the other node differs from the Active."
 )
 
 

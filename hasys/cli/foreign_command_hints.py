@@ -16,7 +16,11 @@ COMMAND_SUGGESTIONS = {
         "command_hint.create",
         "use 'hasys protect UNIT' to protect a service, or 'hasys apply -f FILE' for a manifest",
     ),
-    **dict.fromkeys(("replace", "patch", "set", "config"), _APPLY_HINT),
+    "replace": msg(
+        "command_hint.replace", "use 'hasys node replace' for a server, or 'hasys apply -f FILE' for an object"
+    ),
+    "patch": msg("command_hint.patch", "use 'hasys cluster patch' for the servers, or 'hasys config' for a setting"),
+    "set": _APPLY_HINT,
     "explain": msg(
         "command_hint.explain",
         "'hasys get KIND/NAME -o yaml' shows the fields in use, and 'hasys docs reference/manifests' lists all fields",
@@ -38,7 +42,7 @@ COMMAND_SUGGESTIONS = {
     **dict.fromkeys(("exec", "ssh"), msg("command_hint.run", "use 'hasys run NODE -- COMMAND'")),
     **dict.fromkeys(("mon", "monitor", "watch"), msg("command_hint.watch", "use 'hasys status -w' or 'hasys top'")),
     **dict.fromkeys(
-        ("cluster", "cluster-info", "info", "quorum"),
+        ("cluster-info", "info", "quorum"),
         msg("command_hint.cluster", "use 'hasys status' and 'hasys member list'"),
     ),
     **dict.fromkeys(

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import click
 
 from hasys.cli.examples import EXAMPLES
+from hasys.cli.former_names import current_spelling
 from hasys.cli.output.markdown import wrap_text
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
@@ -35,10 +36,17 @@ def add_examples_to_help(command: click.Command) -> None:
 
 def examples_of(ctx: click.Context) -> list[str]:
     """Return the examples of a command or, for a group, the first example of each subcommand."""
-    path = ""
+    path, group = "", ctx.command
     while ctx.parent is not None:
         path, ctx = f"{ctx.info_name} {path}", ctx.parent
-    return EXAMPLES.get(path.strip()) or [lines[0] for name, lines in EXAMPLES.items() if name.startswith(path)]
+    path = current_spelling(path.strip())
+    if not isinstance(group, click.Group):
+        return EXAMPLES.get(path) or EXAMPLES.get(path.partition(" --")[0], [])
+    examples = list(EXAMPLES.get(path, ()))
+    table = getattr(group, "visible_commands", None)
+    for name in table or group.list_commands(ctx):
+        examples += [lines[0] for key, lines in EXAMPLES.items() if f"{key} ".startswith(f"{path} {name} ")][:1]
+    return examples
 
 
 def wrap_example(example: str) -> list[str]:

@@ -7,16 +7,21 @@ import os
 import sys
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Any, NoReturn
 
 import click
 
 from hasys.cli import exit_codes, platform_support
+from hasys.cli.former_names import accepted_spellings, current_spelling
 from hasys.cli.help_format import add_examples_to_help, write_paragraph, write_rows
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.portable import IS_WINDOWS, needs_linux
+
+ADVANCED = msg("help_section.advanced", "Advanced commands")
+PROCESSES = msg("help_section.processes", "Processes (normally started by systemd)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +32,12 @@ class LazyCommand:
     attribute: str
     summary: str
     section: str
+    """The heading under which the help lists the command. It is empty for a former name."""
+
+    @property
+    def is_visible(self) -> bool:
+        """Return whether ``--help`` lists the command. ``hasys help --all`` lists the others."""
+        return self.section not in ("", ADVANCED, PROCESSES)
 
     def load(self) -> click.Command:
         """Import the module and return the command."""
@@ -77,8 +88,42 @@ def _normalize_flag(arg: str, flags: Container[str]) -> str:
     return name if value in ("true", "client", "server") else arg
 
 
-class LazyGroup(click.Group):
-    """The root command group. It loads commands lazily, lists them in sections, and maps errors to exit statuses."""
+class CommandWithForms(click.Command):
+    """A command in which a flag selects another command with its own options, as in ``protect --from``."""
+
+    def __init__(self, *args: Any, forms: Mapping[str, tuple[str, str]], **kwargs: Any) -> None:
+        """Create the command. ``forms`` maps each such flag to the module and the attribute of its command."""
+        super().__init__(*args, **kwargs)
+        self.forms = {flag: LazyCommand(*location, summary="", section="") for flag, location in forms.items()}
+
+    def select_form(self, args: list[str]) -> tuple[str, list[str]]:
+        """Return the flag that selects a form, or "" if there is none, and the arguments without it."""
+        with_value = {
+            name
+            for param in self.params
+            if isinstance(param, click.Option) and not param.is_flag
+            for name in accepted_spellings(param)
+        }
+        words = enumerate(takewhile(lambda word: word != "--", args))
+        for index, word in words:
+            flag, equals, value = word.partition("=")
+            if flag in self.forms:
+                return flag, [*args[:index], *([value] if equals else []), *args[index + 1 :]]
+            if word in with_value:
+                next(words, None)
+        return "", args
+
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        flag, args = self.select_form(args)
+        if flag:
+            return self.forms[flag].load().make_context(f"{info_name} {flag}", args, parent, **extra)
+        return super().make_context(info_name, args, parent, **extra)
+
+
+class TableGroup(click.Group):
+    """A group that loads the commands of a table lazily, and lists them in sections in the user's language."""
 
     def __init__(
         self,
@@ -95,61 +140,73 @@ class LazyGroup(click.Group):
         """
         super().__init__(*args, **kwargs)
         self.table, self.suggestions, self.footer = table, suggestions or {}, footer
+        self.visible_commands = {name: entry for name, entry in table.items() if entry.is_visible}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self.table)
+        return list(dict.fromkeys((*self.table, *self.commands)))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if platform_support.is_unavailable(cmd_name):
-            return platform_support.refusing_command(cmd_name)
+        path = cmd_name if isinstance(self, LazyGroup) else f"{self.name} {cmd_name}"
+        if platform_support.is_unavailable(path):
+            return platform_support.refusing_command(path)
         entry = self.table.get(cmd_name)
         if entry and IS_WINDOWS:
-            entry = replace(entry, module=platform_support.WINDOWS_MODULES.get(cmd_name, entry.module))
-        return entry.load() if entry else None
+            entry = replace(entry, module=platform_support.WINDOWS_MODULES.get(path, entry.module))
+        return entry.load() if entry else super().get_command(ctx, cmd_name)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[click.shell_completion.CompletionItem]:
         """Complete command names from the table, which needs no imports, and then options."""
         from click.shell_completion import CompletionItem
 
-        matches = [(name, entry.summary) for name, entry in self.table.items() if name.startswith(incomplete)]
+        matches = {name: entry for name, entry in self.table.items() if name.startswith(incomplete)}
+        visible = {name: entry for name, entry in matches.items() if entry.is_visible}
         return [
-            *(CompletionItem(name, help=summary) for name, summary in matches),
+            *(CompletionItem(name, help=entry.summary) for name, entry in (visible or matches).items()),
             *click.Command.shell_complete(self, ctx, incomplete),
         ]
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if ctx.resilient_parsing:  # Shell completion must neither print the help nor fail on a typo.
+        if ctx.resilient_parsing:  # Shell completion must not fail on a typo.
             if args[0] == "help" and len(args) > 1:
                 args = args[1:]
             return super().resolve_command(ctx, args)
-        if args[0] == "help" and args[0] not in self.table:
-            if len(args) == 1:
-                click.echo(ctx.get_help())
-                ctx.exit()
-            args = [*args[1:], "--help"]
-        if args[0] not in self.table and not args[0].startswith("-"):
+        if args[0] not in self.list_commands(ctx) and not args[0].startswith("-"):
             hint = self.suggestions.get(args[0])
             ctx.fail(
                 msg("cli.no_such_command", "no such command: {command!r}", command=args[0])
-                + (concat(": ", hint) if hint else _suggest_command(args[0], self.table))
+                + (concat(": ", hint) if hint else self.suggest_command(args[0]))
             )
         return super().resolve_command(ctx, args)
+
+    def suggest_command(self, name: str) -> str:
+        """Return the end of an error message that names the most similar command, or "" if none is similar."""
+        import difflib  # Only needed after a typo.
+
+        for match in difflib.get_close_matches(name, self.table, n=1):
+            command = match if self.table[match].section else current_spelling(match)
+            return msg("cli.did_you_mean_command", "; did you mean {command!r}?", command=command)
+        return ""
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the help in the user's language. Commands come first, because newcomers need them most."""
         self.format_usage(ctx, formatter)
         write_paragraph(formatter, self.help or "")
-        name_width = max(map(len, self.table))
-        for section in dict.fromkeys(entry.section for entry in self.table.values()):
-            rows = [(name, entry.summary) for name, entry in self.table.items() if entry.section == section]
+        visible = self.visible_commands
+        name_width = max(map(len, visible))
+        for section in dict.fromkeys(entry.section for entry in visible.values()):
+            rows = [(name, entry.summary) for name, entry in visible.items() if entry.section == section]
             write_rows(formatter, section, rows, name_width)
         options = [record for parameter in self.params if (record := parameter.get_help_record(ctx))]
         options.append(("-h, --help", msg("help.help_option", "Show this message and exit.")))
         write_rows(formatter, msg("help.options", "Options"), options, max(len(name) for name, _ in options))
         for paragraph in self.footer:
             write_paragraph(formatter, paragraph)
+
+
+class LazyGroup(TableGroup):
+    """The root command group, which maps errors to exit statuses."""
 
     def main(
         self,
@@ -239,10 +296,3 @@ def _format_click_error(error: click.ClickException) -> str:
 
 def _format_os_error(error: OSError) -> str:
     return concat(error.filename, ": ", error.strerror) if error.filename else str(error.strerror or error)
-
-
-def _suggest_command(name: str, commands: Mapping[str, LazyCommand]) -> str:
-    import difflib  # Only needed after a typo.
-
-    matches = difflib.get_close_matches(name, commands, n=1)
-    return msg("cli.did_you_mean_command", "; did you mean {command!r}?", command=matches[0]) if matches else ""

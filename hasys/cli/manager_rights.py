@@ -14,7 +14,9 @@ from hasys.model.errors import ConfigRefused
 
 CEILINGS = {"viewer": Role.VIEWER, "operator": Role.OPERATOR, "editor": Role.EDITOR, "admin": Role.ADMINISTRATOR}
 CEILING_CHOICE = click.Choice(tuple(CEILINGS))
-YES_OPTION = click.option("--yes", is_flag=True, help="Accept the consequences of the ceiling admin without a prompt.")
+YES_OPTION = click.option(
+    "-y", "--yes", is_flag=True, help="Accept the consequences of the ceiling admin without a prompt."
+)
 GRANT_OPTION = click.option(
     "--grant/--no-grant",
     default=None,

@@ -11,6 +11,7 @@ import click
 
 from hasys.api.schema.kinds import find_kind, metadata
 from hasys.cli.cluster_context_selection import CommandFunction
+from hasys.cli.former_names import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 
@@ -87,8 +88,8 @@ def group_option(help_text: str) -> Callable[[CommandFunction], CommandFunction]
     def decorate(command: CommandFunction) -> CommandFunction:
         all_groups_option = click.option("-A", "--all-groups", is_flag=True, expose_value=False, hidden=True)
         return all_groups_option(
-            click.option(
-                "-g", "--group", "-n", "--namespace", "group", type=GROUP, default="", metavar="GROUP", help=help_text
+            renamed_option(
+                "-g", "--group", former="-n --namespace", type=GROUP, default="", metavar="GROUP", help=help_text
             )(command)
         )
 

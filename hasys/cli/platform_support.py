@@ -10,14 +10,16 @@ import time
 
 import click
 
+from hasys.cli.former_names import current_spelling
 from hasys.portable import IS_WINDOWS, needs_linux
 
 WINDOWS_MODULES = dict.fromkeys(("join", "install"), "hasys.cli.commands.windows_witness")
 """The commands that have another implementation on Windows."""
 LINUX_COMMANDS = frozenset(
     {
-        *("demo", "doctor", "init", "protect", "unprotect", "adopt", "module", "new", "menu", "rolling", "approve"),
-        *("volume", "quarantine", "restore", "invite", "leave", "uninstall", "upgrade", "renew", "recover"),
+        *("demo", "init", "protect", "unprotect", "protect --from", "module", "new", "menu", "renew", "recover"),
+        *("cluster patch", "cluster restore", "data volume", "data quarantine", "manager approve"),
+        *("node invite", "node leave", "node uninstall", "node upgrade"),
         *("agent", "guard", "health", "telemetry", "command-files", "directory relabel"),
         *("manager protect", "manager unprotect", "manager snapshot", "manager standby"),
         *("witness serve", "witness list", "witness add", "witness remove", "witness restart"),
@@ -29,7 +31,7 @@ POSIX_MODULES = frozenset({"fcntl", "grp", "pty", "pwd", "resource", "syslog", "
 
 def is_unavailable(command: str) -> bool:
     """Return whether a command, such as ``manager protect``, does not exist on this system."""
-    return IS_WINDOWS and command in LINUX_COMMANDS
+    return IS_WINDOWS and current_spelling(command) in LINUX_COMMANDS
 
 
 def refusing_command(name: str) -> click.Command:

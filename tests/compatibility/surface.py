@@ -20,6 +20,7 @@ from google.protobuf.descriptor_pb2 import (
     FileDescriptorProto,
 )
 
+from hasys.cli.former_names import accepted_spellings
 from hasys.cli.main import app
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS
@@ -45,12 +46,12 @@ def current_surface() -> Surface:
 def _command_entries(path: str, command: click.Command) -> Entries:
     options = [parameter for parameter in command.params if isinstance(parameter, click.Option)]
     arguments = [parameter for parameter in command.params if isinstance(parameter, click.Argument)]
-    required = [max(parameter.opts, key=len) for parameter in options if parameter.required]
+    required = [_oldest_spelling(parameter) for parameter in options if parameter.required]
     required += [f"#{position}" for position, parameter in enumerate(arguments, 1) if parameter.required]
     yield f"command {path}", {"required": sorted(required)}
     for option in options:
         takes_value = not (option.is_flag or option.count)
-        for flag in (*option.opts, *option.secondary_opts):
+        for flag in accepted_spellings(option):
             yield f"option {path} {flag}", {"values": option.nargs if takes_value else 0, **_accepted_values(option)}
     for position, argument in enumerate(arguments, 1):
         yield f"argument {path} #{position}", _accepted_values(argument)
@@ -60,6 +61,10 @@ def _command_entries(path: str, command: click.Command) -> Entries:
             child = command.get_command(context, name)
             assert child is not None
             yield from _command_entries(f"{path} {name}", child)
+
+
+def _oldest_spelling(option: click.Option) -> str:
+    return max(getattr(option, "former", option.opts), key=len)
 
 
 def _accepted_values(parameter: click.Parameter) -> Properties:

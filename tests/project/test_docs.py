@@ -12,6 +12,8 @@ from pathlib import Path
 import click
 import pytest
 
+from hasys.cli.former_names import accepted_spellings
+from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import app
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
@@ -102,10 +104,15 @@ def _first_unknown_argument(args: list[str]) -> str:
         subcommands = [
             command.get_command(click.Context(command), name) for name in args[0].replace("\\", "").split("|")
         ]
+        if command.name == "doctor" and subcommands == [None]:  # The word is the name of a group.
+            break
         if subcommands[0] is None or None in subcommands:
             return args[0]
         command, args = subcommands[0], args[1:]
-    valid_options = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
+    if isinstance(command, CommandWithForms):
+        flag, args = command.select_form(args)
+        command = command.forms[flag].load() if flag else command
+    valid_options = {name for parameter in command.params for name in accepted_spellings(parameter)}
     own_args = args[: args.index("--")] if "--" in args else args
     options = [match[0] for arg in own_args if (match := re.match(r"--?[a-z][a-z-]*", arg.lstrip("[")))]
     return next((name for name in options if name not in valid_options | {"--help", "--context"}), "")

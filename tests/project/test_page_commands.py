@@ -8,6 +8,8 @@ from collections.abc import Iterator
 import click
 import pytest
 
+from hasys.cli.former_names import accepted_spellings
+from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import COMMANDS
 from tests import ROOT
 
@@ -64,11 +66,14 @@ def _resolve(words: list[str]) -> tuple[click.Command, list[str]]:
         subcommand = command.get_command(click.Context(command), words[0])
         assert subcommand, f"no command {command.name} {words[0]}"
         command, words = subcommand, words[1:]
+    if isinstance(command, CommandWithForms):
+        flag, words = command.select_form(words)
+        command = command.forms[flag].load() if flag else command
     return command, words
 
 
 def _options_of(command: click.Command) -> set[str]:
-    return {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
+    return {name for parameter in command.params for name in accepted_spellings(parameter)}
 
 
 def _parse(words: list[str], *, is_complete: bool) -> click.Command:

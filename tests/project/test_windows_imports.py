@@ -17,7 +17,8 @@ from pathlib import Path
 import click
 import pytest
 
-from hasys.cli.lazy_group import PartlyLazyGroup
+from hasys.cli.former_names import current_spelling
+from hasys.cli.lazy_group import CommandWithForms, PartlyLazyGroup, TableGroup
 from hasys.cli.main import COMMANDS
 from hasys.cli.platform_support import LINUX_COMMANDS, POSIX_MODULES, WINDOWS_MODULES
 from tests import ROOT
@@ -120,10 +121,12 @@ def _import_chains(roots: Iterable[str]) -> Iterator[tuple[str, str]]:
 
 def _command_modules() -> Iterator[str]:
     for name, entry in COMMANDS.items():
-        if name not in LINUX_COMMANDS:
+        if current_spelling(name) not in LINUX_COMMANDS:
             yield WINDOWS_MODULES.get(name, entry.module)
             if isinstance(group := entry.load(), PartlyLazyGroup):
                 yield from (module for sub, (module, _) in group.table.items() if f"{name} {sub}" not in LINUX_COMMANDS)
+            elif isinstance(group, TableGroup):
+                yield from (each.module for sub, each in group.table.items() if f"{name} {sub}" not in LINUX_COMMANDS)
 
 
 def test_everything_that_runs_on_windows_can_be_imported_there() -> None:
@@ -157,5 +160,6 @@ def test_every_linux_command_exists() -> None:
         assert name in COMMANDS
         if subcommand:
             group = COMMANDS[name].load()
-            assert isinstance(group, click.Group)
-            assert subcommand in group.list_commands(click.Context(group))
+            assert isinstance(group, click.Group | CommandWithForms)
+            names = group.forms if isinstance(group, CommandWithForms) else group.list_commands(click.Context(group))
+            assert subcommand in names

@@ -22,6 +22,7 @@ from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
 from hasys.cli import cluster_connection
 from hasys.cli.commands import member
+from hasys.cli.former_names import current_spelling
 from hasys.cli.main import app
 from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp
@@ -111,7 +112,7 @@ SCENARIOS = {
 WITHOUT_SCENARIO = {
     "changes nothing in the cluster": """
         backup, cert show, check, completion, data backups, demo, describe, directory status, docs, doctor, events, get,
-        history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
+        help, history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
         maintenance status, manager list, manager notifier list, manager notifier test, manager snapshot, member here,
         member list, module check, module list, module new, module pack, module show, networks, new directory,
         new mariadb, node inventory, ocf agents, ocf describe, policy show, postgresql backup list,
@@ -142,8 +143,9 @@ WITHOUT_SCENARIO = {
 
 
 def list_commands(command: click.Command = app, *path: str) -> Iterator[str]:
-    if not isinstance(command, click.Group):
+    if not isinstance(command, click.Group) or command.invoke_without_command:
         yield " ".join(path)
+    if not isinstance(command, click.Group):
         return
     for name in command.list_commands(context := click.Context(command)):
         yield from list_commands(command.get_command(context, name), *path, name)
@@ -152,7 +154,9 @@ def list_commands(command: click.Command = app, *path: str) -> Iterator[str]:
 def test_every_command_has_a_scenario_or_needs_none() -> None:
     listed = [name.strip() for names in WITHOUT_SCENARIO.values() for name in names.split(",")]
     listed += {name.partition(":")[0] for name in SCENARIOS}
-    assert sorted(list_commands()) == sorted(listed), "Add a command that has several steps to SCENARIOS."
+    assert len(listed) == len(set(listed))
+    commands = {current_spelling(name.replace("data volume", "volume")) for name in list_commands()}
+    assert commands == set(map(current_spelling, listed)), "Add a command that has several steps to SCENARIOS."
 
 
 @pytest.fixture(autouse=True)

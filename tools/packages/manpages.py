@@ -11,9 +11,11 @@ from pathlib import Path
 import click
 from click.shell_completion import get_completion_class
 
+from hasys.cli.former_names import current_spelling
 from hasys.cli.help_format import examples_of, wrap_example
 from hasys.cli.main import COMMANDS, app
 from hasys.cli.witness import EXAMPLE, USAGE
+from tools.command_reference import walk_commands
 
 _COMPLETION_PATHS = {
     "bash": "bash-completion/completions/hasys",
@@ -41,7 +43,9 @@ def write(share: Path, version: str, epoch: int) -> None:
 def _render_pages() -> dict[str, str]:
     root = click.Context(app, info_name="hasys")
     rows = "".join(
-        f".TP\n\\fBhasys\\-{_escape(name)}\\fR(1)\n{_escape(lazy.summary)}\n" for name, lazy in COMMANDS.items()
+        f".TP\n\\fBhasys\\-{_escape(name)}\\fR(1)\n{_escape(lazy.summary)}\n"
+        for name, lazy in COMMANDS.items()
+        if lazy.section
     )
     summary = "keeps a service running when its server dies"
     pages = {
@@ -50,7 +54,8 @@ def _render_pages() -> dict[str, str]:
     for name, lazy in COMMANDS.items():
         command = lazy.load()
         context = click.Context(command, info_name=name, parent=root)
-        pages[f"hasys-{name}"] = _render_page(f"hasys-{name}", lazy.summary, command, context) + _render_footer("hasys")
+        summary = lazy.summary if lazy.section else f"former name of hasys {current_spelling(name)}"
+        pages[f"hasys-{name}"] = _render_page(f"hasys-{name}", summary, command, context) + _render_footer("hasys")
     usage = USAGE.removeprefix("usage: ")
     witness = ".SH NAME\nhasys\\-witness \\- the witness of a cluster as one process\n"
     witness += f".SH SYNOPSIS\n{_escape(usage)}\n.SH DESCRIPTION\n"
@@ -75,18 +80,12 @@ def _render_page(title: str, summary: str, command: click.Command, context: clic
 
 
 def _render_subcommands(command: click.Command, context: click.Context) -> Iterator[str]:
-    if not isinstance(command, click.Group) or command is app:
-        return
-    for name in command.list_commands(context):
-        subcommand = command.get_command(context, name)
-        if subcommand is None or subcommand.hidden:
-            continue
-        subcontext = click.Context(subcommand, info_name=name, parent=context)
+    for subcontext in () if command is app else walk_commands(context):
+        subcommand = subcontext.command
         usage = " ".join(subcommand.collect_usage_pieces(subcontext))
         yield f".SH {_escape(subcontext.command_path.upper())}\n\\fB{_escape(subcontext.command_path)}\\fR {_escape(usage)}\n.PP\n"
         yield _render_help(subcommand.help or "") + _render_options(subcommand, subcontext, ".SS Options")
         yield _render_examples(subcontext, ".SS Examples")
-        yield from _render_subcommands(subcommand, subcontext)
 
 
 def _render_options(command: click.Command, context: click.Context, title: str = ".SH OPTIONS") -> str:
@@ -106,7 +105,7 @@ def _render_examples(context: click.Context, title: str) -> str:
 def _render_footer(see_also: str) -> str:
     return (
         ".SH EXIT STATUS\n0 done, 1 refused or failed (one line says why), 2 wrong usage, 3 no server reached, "
-        f"4 timed out.\n.SH SEE ALSO\n\\fB{see_also}\\fR(1); the manual: \\fBhasys docs\\fR\n"
+        f"4 timed out.\n.SH SEE ALSO\n\\fB{see_also}\\fR(1); the manual: \\fBhasys help \\-\\-manual\\fR\n"
     )
 
 

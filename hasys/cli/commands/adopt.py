@@ -17,6 +17,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.former_names import renamed_option
 from hasys.cli.output.printing import print_message
 from hasys.importing.result import to_comment_text
 from hasys.model.adoption import PRODUCT_NAMES, AdoptionPhase
@@ -31,11 +32,13 @@ from hasys.workflows.protection import adoption as workflow
 
 @click.command()
 @click.argument("product", type=click.Choice(PRODUCT_NAMES, case_sensitive=False), metavar="PRODUCT")
-@click.option("--revert", is_flag=True, help="Hand the service back to PRODUCT, and delete its groups.")
+@renamed_option(
+    "--undo", "revert", former="--revert", is_flag=True, help="Hand the service back to PRODUCT, and delete its groups."
+)
 @click.option("--config", default="", metavar="FILE", help="Configuration of PRODUCT. Default: the one that it uses.")
 @click.option("--unit", default="", metavar="UNIT", help="The systemd unit of PRODUCT, if it has an unusual name.")
 @click.option("--dry-run", is_flag=True, help="Show the plan, without changing anything.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--describe-node", is_flag=True, hidden=True)
 @timeout_option("10m", "for the handover")
 @context_option

@@ -14,6 +14,7 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.former_names import with_former_words
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
@@ -88,7 +89,7 @@ def describe(task: api.Task) -> Iterator[str]:
         yield from _quote("\n".join(difference))
     yield msg("cli_approve.command", "Runs as root on {node}: {command}", node=task.node, command=_command_line(task))
     yield from _describe_data_risks(task.spec)
-    if _COMMANDS_WITH_SECRET_RESULTS.intersection(task.spec.arguments):
+    if _COMMANDS_WITH_SECRET_RESULTS.intersection(with_former_words(task.spec.arguments)):
         yield msg(
             "cli_approve.secret_results",
             "WARNING: the web manager receives the result, which can contain keys, tokens or the data of a service.",
@@ -97,7 +98,7 @@ def describe(task: api.Task) -> Iterator[str]:
 
 def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
     """Yield the consequences of a ``hasys data`` command that its harmless name could hide."""
-    words = {argument.partition("=")[0] for argument in spec.arguments}
+    words = with_former_words(spec.arguments)
     chooses_repository = spec.secrets or words & {"--repository", "--passphrase-file", "--secret-file"}
     if {"data", "backup"} <= words and chooses_repository:
         yield msg(

@@ -19,6 +19,7 @@ from hasys.api.join.certificate_channel import ChannelUnavailable
 from hasys.api.schema import string_formats
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
+from hasys.cli.former_names import renamed_option
 from hasys.cli.manager_rights import is_interactive
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
@@ -108,7 +109,7 @@ def show(paths: Sequence[Path], output: str) -> None:
               help="The CA directory. Default: 'ca' next to the client settings.")  # fmt: skip
 @click.option("--replace-ca", is_flag=True, help="Replace the CA and the keys of all members, without an interruption.")
 @click.option("--force", is_flag=True, help="With --replace-ca, leave out lost members and silent web managers.")
-@click.option("--yes", is_flag=True, help="With --replace-ca, do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="With --replace-ca, do not ask for confirmation.")
 @context_option
 def renew(
     folders: Sequence[Path], members: Sequence[str], ca: Path | None, replace_ca: bool, force: bool, yes: bool
@@ -294,16 +295,20 @@ def keep(path: Path) -> None:
 
 @cert.command(short_help="Issue a client certificate for an administrator or user.")
 @click.argument("name")
-@click.option(
-    "--person",
+@renamed_option(
+    "--user",
+    "person",
+    former="--person",
     is_flag=True,
     help="Issue a user certificate, which has only the permissions that Access objects grant to NAME.",
 )
 @click.option("--days", type=click.IntRange(1, 3650), metavar="N",
               help="End the certificate after N days. Default: it renews itself while it is in use.")  # fmt: skip
 @_CA_OPTION
-@click.option(
-    "--out",
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
     required=True,
     type=click.Path(path_type=Path),
     metavar="DIR",

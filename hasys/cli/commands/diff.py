@@ -34,10 +34,10 @@ from hasys.workflows.protection.repair import needs_equal_nodes
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
 @click.option("--fix", is_flag=True, help="Give the other nodes the users, packages and files of the Active.")
 @click.option("--dry-run", is_flag=True, help="With --fix: only show the plan.")
-@click.option("--yes", is_flag=True, help="With --fix: do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="With --fix: do not ask for confirmation.")
 @expect_option
 @output_option("table", "json")
-@click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
+@click.option("--json", "as_json", is_flag=True, hidden=True)
 @context_option
 def diff(
     group: str,

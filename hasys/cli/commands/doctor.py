@@ -7,10 +7,9 @@ import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
-import click
 from rich.text import Text
 
-from hasys.cli.output.printing import output_option, print_json, print_renderables, print_table
+from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
@@ -56,21 +55,8 @@ _CHECK_LABELS = {"ways to others": "connectivity", "authority": "CA certificate"
 """The names that users see for the checks whose names in JSON are not standard terms."""
 
 
-@click.command()
-@click.option(
-    "--config",
-    "path",
-    type=click.Path(path_type=Path),
-    metavar="FILE",
-    help="The node.yaml to check as well. Default: this machine's, in /etc/hasys.",
-)
-@output_option("table", "json")
-def doctor(path: Path | None, output: str) -> None:
-    """Check this machine for problems and suggest fixes.
-
-    With --config, the configuration of that node is checked as well. The command changes nothing. It fails if a problem
-    would keep hasys from working; warnings do not make it fail.
-    """
+def check_machine(path: Path | None, output: str) -> None:
+    """Check this machine and a node's configuration. Raise ``Refused`` if a problem would keep hasys from working."""
     findings = list(run_checks(path or _local_config_path()))
     if output == "json":
         print_json([{"check": f.check, "state": f.state, "found": f.detail, "mend": f.fix} for f in findings])

@@ -17,6 +17,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.drill_report import format_kept_sandbox
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
@@ -41,9 +42,10 @@ class _GroupOrCommandParam(CompletedNameParam):
 
 @click.command()
 @click.argument("groups", type=_GroupOrCommandParam("Group"), nargs=-1, required=True, metavar="GROUP...")
-@click.option(
-    "--on",
+@renamed_option(
+    "--node",
     "node",
+    former="--on",
     type=NODE,
     default="",
     metavar="NODE",

@@ -17,6 +17,7 @@ from click.core import ParameterSource
 from hasys.api.join.token import JOIN_PORT
 from hasys.cli.arbiter_options import bucket_options
 from hasys.cli.copy_instructions import print_copy_instructions
+from hasys.cli.former_names import renamed_option
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.cli.router_setup import accept_router, recommend_policy
@@ -145,8 +146,14 @@ _POLICY_NOTICES = {
 )
 @click.option("--etcd-cert", type=click.Path(path_type=Path), metavar="FILE", help="Client certificate for etcd.")
 @click.option("--etcd-key", type=click.Path(path_type=Path), metavar="FILE", help="Private key for --etcd-cert.")
-@click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
-              help="Output directory. Default for root: /etc/hasys/CLUSTER.")  # fmt: skip
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Output directory. Default for root: /etc/hasys/CLUSTER.",
+)
 @click.option(
     "--start/--no-start",
     "start",
@@ -161,7 +168,7 @@ _POLICY_NOTICES = {
     help="Remove a cluster that has no groups from this machine, so that you can create it again.",
 )
 @click.option(
-    "--yes", is_flag=True, help="Do not ask for confirmation of --undo, or of the conditions of --policy gateway."
+    "-y", "--yes", is_flag=True, help="Do not ask for confirmation of --undo, or of the conditions of --policy gateway."
 )
 @click.pass_context
 def init(

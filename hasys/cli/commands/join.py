@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import parse_token
+from hasys.cli.former_names import renamed_option
 from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
 from hasys.config.arbiter import DISK
@@ -29,8 +30,14 @@ from hasys.util import grpc_event_loop, systemd
 
 @click.command()
 @click.argument("token", required=False)
-@click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
-              help="Directory for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
+@renamed_option(
+    "--base-dir",
+    "home",
+    former="--home",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Directory for keys and data. Default: /etc/hasys/CLUSTER.",
+)
 @click.option("--no-ca", is_flag=True, help="Do not copy the key of the cluster's CA to this server.")
 def join(token: str | None, home: Path | None, no_ca: bool) -> None:
     """Join this machine to a cluster.

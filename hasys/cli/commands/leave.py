@@ -16,7 +16,7 @@ from hasys.node.membership.leave import check_quarantine_empty, leave_cluster
 @click.command()
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
               help="The member's node.yaml. Default: this machine's, in /etc/hasys.")  # fmt: skip
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @multi_step(on_hangup="finish")
 def leave(path: Path | None, yes: bool) -> None:
     """Remove this machine from its cluster.

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 import click
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.commands import operations
 from hasys.cli.commands.operations import format_outcome, reword_operation_errors
+from hasys.cli.difference_warnings import differences_yes_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
-from hasys.cli.output_translation import translate
-from hasys.cli.terminal_encoding import decode_argument
+from hasys.cli.output_translation import translate, warn
+from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
+
+_COMMAND_DRAIN_REASONS = ("hasys rolling", "leave", "replace")
 
 
 def _complete_target(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -25,49 +31,153 @@ def _complete_target(ctx: click.Context, parameter: click.Parameter, incomplete:
 
 def _target_options(command: CommandFunction) -> CommandFunction:
     target = click.argument("target", metavar="GROUP|NODE", shell_complete=_complete_target)
-    reason = click.option(
-        "--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history."
-    )
-    return target(reason(timeout_option("90s", "for the operation to finish")(context_option(command))))  # type: ignore[return-value]
+    return target(operations.operation_options(command))
 
 
 @click.group()
 def maintenance() -> None:
-    """Suspend restarts and failovers while you work on a service.
+    """Keep hasys from interfering while you work on a group or a node.
 
-    In maintenance mode, hasys restarts no service and moves no group by itself, and monitors are suspended. Addresses,
-    replication and fencing keep working. See 'hasys docs maintenance'.
+    To patch and reboot all servers in turn, use 'hasys cluster patch'. See 'hasys help --manual maintenance'.
     """
 
 
-@maintenance.command("on")
+@maintenance.command("on", short_help="Begin work on a group or a node.")
+@click.option("--evacuate", is_flag=True, help="Drain NODE: move all groups off it, and keep them off.")
+@click.option("--failover-only", is_flag=True, help="Pause the automatic failover of GROUP, and nothing else.")
+@click.option(
+    "--for",
+    "lasts",
+    type=DurationParam(),
+    metavar="DURATION",
+    help="With --failover-only: end after this duration, such as 2h.",
+)
+@click.option(
+    "--until",
+    type=TimeParam(future=True),
+    metavar="TIME",
+    help="With --failover-only: end at this time, such as 06:00.",
+)
+@operations.job_wait_option
+@differences_yes_option
 @_target_options
-def start_maintenance(target: str, reason: str, timeout: float) -> None:
+@click.pass_context
+def start_maintenance(
+    ctx: click.Context, target: str, evacuate: bool, failover_only: bool, lasts: float | None, until: datetime | None,
+    job_wait: float | None, yes: bool, reason: str, timeout: float,
+) -> None:  # fmt: skip
     """Put a group, or a node with all of its groups, in maintenance mode.
 
-    You can then stop and start the group's units with systemctl on the Active. If the Active fails, the group stays
-    down until you move it or end the maintenance. No group moves to a node in maintenance mode.
+    The groups stay where they are. hasys restarts nothing and moves nothing, and monitors are suspended, so you can
+    stop and start the units with systemctl on the Active. Addresses, replication and fencing keep working. If the
+    Active fails, the group stays down until you move it or end the maintenance. No group moves to a node in maintenance
+    mode.
+
+    Before you reboot or repair a server, use --evacuate instead, so that its groups keep running on another node.
 
     If a group and a node have the same name, write group/NAME or node/NAME.
     """
-    _set_mode(pb.OperationSpec(type=pb.OperationSpec.StartMaintenance, reason=reason), target, timeout)
+    _refuse_both(evacuate, failover_only)
+    if (lasts is not None or until is not None) and not failover_only:
+        ctx.fail(
+            msg(
+                "cli_maintenance.no_expiry",
+                "--for and --until need --failover-only; other maintenance lasts until you end it, so that no"
+                " service starts while you are still working",
+            )
+        )
+    if job_wait is not None and not evacuate:
+        ctx.fail(msg("cli_maintenance.job_wait", "--job-wait needs --evacuate"))
+    if evacuate:
+        operations.drain_node(NODE(target), job_wait, yes, reason, timeout)
+    elif failover_only:
+        ctx.invoke(operations.pause, group=GROUP(target), until=until, lasts=lasts, reason=reason, timeout=timeout)
+    else:
+        spec = pb.OperationSpec(type=pb.OperationSpec.StartMaintenance, reason=reason)
+        _locate(spec, target)
+        _set_mode(spec, timeout)
 
 
-@maintenance.command("off")
+@maintenance.command("off", short_help="Return a group or a node to normal operation.")
+@click.option("--evacuate", is_flag=True, help="End only the drain of NODE.")
+@click.option("--failover-only", is_flag=True, help="End only the pause of GROUP's automatic failover.")
 @_target_options
-def end_maintenance(target: str, reason: str, timeout: float) -> None:
-    """End the maintenance mode of a group or a node.
+@click.pass_context
+def end_maintenance(
+    ctx: click.Context, target: str, evacuate: bool, failover_only: bool, reason: str, timeout: float
+) -> None:
+    """End the maintenance mode, the drain or the failover pause of a group or a node.
 
-    hasys adopts the services that are running, starts the others, and then resumes the monitors.
+    After maintenance mode, hasys adopts the services that are running, starts the others, and then resumes the
+    monitors. After a drain, groups move back only with failback.
+
+    If maintenance mode is on in addition to a drain or a pause, only the mode ends, and the command says what remains.
     """
-    _set_mode(pb.OperationSpec(type=pb.OperationSpec.EndMaintenance, reason=reason), target, timeout)
+    _refuse_both(evacuate, failover_only)
+    if not (evacuate or failover_only):
+        spec = pb.OperationSpec(type=pb.OperationSpec.EndMaintenance, reason=reason)
+        status = _locate(spec, target)
+        has_mode = any(node.maintenance for node in status.nodes if node.name == spec.node) or any(
+            group.maintenance for group in status.groups if group.name == spec.group
+        )
+        evacuate = bool(spec.node) and spec.node in run_with_client(_list_drained)
+        failover_only = any(group.paused for group in status.groups if group.name == spec.group)
+        if has_mode or not (failover_only or (evacuate and not _is_drained_by_command(spec.node))):
+            _set_mode(spec, timeout)
+            if evacuate or failover_only:
+                warn(_describe_drain(spec.node) if evacuate else _describe_pause(spec.group))
+            return
+    if evacuate:
+        ctx.invoke(operations.undrain, node=NODE(target), reason=reason, timeout=timeout)
+    else:
+        ctx.invoke(operations.resume, group=GROUP(target), reason=reason, timeout=timeout)
+
+
+def _refuse_both(evacuate: bool, failover_only: bool) -> None:
+    if evacuate and failover_only:
+        raise click.UsageError(
+            msg("cli_maintenance.one_kind", "--evacuate is for a node and --failover-only is for a group; choose one")
+        )
+
+
+async def _list_drained(cluster: ClusterClient) -> list[str]:
+    """Return the drained nodes. The status does not show the drain of a node that is down."""
+    return [each.node.metadata.name for each in (await cluster.list("Node")).objects if each.node.spec.drained]
+
+
+def _is_drained_by_command(node: str) -> bool:
+    """Return whether the last drain of a node is a step of another command, which ends it at the right time."""
+    stored = [each.operation for each in run_with_client(lambda cluster: cluster.list("Operation")).objects]
+    reasons = [
+        each.spec.reason
+        for each in sorted(stored, key=lambda each: each.metadata.resource_version)
+        if each.spec.type == pb.OperationSpec.Drain and each.spec.node == node and each.spec.reason != "shutdown"
+    ]
+    return bool(reasons) and reasons[-1] in _COMMAND_DRAIN_REASONS
+
+
+def _describe_drain(node: str) -> str:
+    return msg(
+        "cli_maintenance.drained",
+        "{node} is still drained; to end that, run 'hasys maintenance off {node} --evacuate'",
+        node=node,
+    )
+
+
+def _describe_pause(group: str) -> str:
+    return msg(
+        "cli_maintenance.paused",
+        "automatic failover of {group} is still paused; to end that, run 'hasys maintenance off "
+        "{group} --failover-only'",
+        group=group,
+    )
 
 
 @maintenance.command("status")
 @output_option("table", "json")
 @context_option
 def show_status(output: str) -> None:
-    """List the groups and nodes that are in maintenance mode."""
+    """List the groups and nodes that are in maintenance."""
     status = run_with_client(lambda cluster: cluster.status())
     entries = [("Node", node.name, get_prose(node, "maintenance")) for node in status.nodes if node.maintenance]
     inherited = msg("status_view.node_maintenance", "its node is in maintenance mode")
@@ -82,15 +192,28 @@ def show_status(output: str) -> None:
         print_table(("KIND", "NAME", "REASON"), [(kind, name, translate(reason)) for kind, name, reason in entries])
     else:
         print_message(msg("cli_maintenance.none", "no group or node is in maintenance mode"))
+    if output != "json":
+        for node in run_with_client(_list_drained):
+            warn(_describe_drain(node))
+        for group in status.groups:
+            if group.paused:
+                warn(_describe_pause(group.name))
 
 
-def _set_mode(spec: pb.OperationSpec, target: str, timeout: float) -> None:
-    async def request(cluster: ClusterClient) -> pb.Operation:
-        spec.group, spec.node = resolve_target(target, await cluster.status())
-        return await run_operation(cluster, spec, timeout)
-
+def _locate(spec: pb.OperationSpec, target: str) -> api.StatusResponse:
+    """Set the group or the node of an operation, and return the status in which it was found."""
     with reword_operation_errors(spec):
-        operation = run_with_client(request)
+        status = run_with_client(lambda cluster: cluster.status())
+    spec.group, spec.node = resolve_target(target, status)
+    return status
+
+
+def _set_mode(spec: pb.OperationSpec, timeout: float) -> None:
+    if operations.is_dry_run():
+        operations.execute(spec, timeout)
+        return
+    with reword_operation_errors(spec):
+        operation = run_with_client(lambda cluster: run_operation(cluster, spec, timeout))
     outcome = format_outcome(spec, operation)  # Raises if the operation failed.
     print_message(get_prose(operation.status, "message") or outcome)
 

@@ -15,6 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
 
 _LAZY_COMMANDS = {
+    "approve": ("hasys.cli.commands.approve", "approve"),
     "protect": ("hasys.cli.commands.manager_protection", "protect"),
     "unprotect": ("hasys.cli.commands.manager_protection", "unprotect"),
     "snapshot": ("hasys.cli.commands.manager_standby", "snapshot"),

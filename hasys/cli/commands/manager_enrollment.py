@@ -15,6 +15,7 @@ from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.api.schema.user_roles import Role, manager_administrators_group
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
+from hasys.cli.former_names import renamed_option
 from hasys.cli.join_token_output import JOIN_PORT_OPTION
 from hasys.cli.manager_rights import (
     CEILING_CHOICE,
@@ -58,8 +59,10 @@ MANAGER_NAME = ObjectNameParam("Manager")
     metavar="DIR",
     help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
 )
-@click.option(
-    "--out",
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Write the manager's settings and key into this new directory, and print no token.",
@@ -297,8 +300,10 @@ async def _revoke_grants(cluster: ClusterClient, manager: str) -> None:
 
 @click.command(short_help="Enroll this machine's web manager in a cluster.")
 @click.argument("token", required=False)
-@click.option(
-    "--out",
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Directory to create for the settings and keys.  [default: in the data directory of this user's manager]",

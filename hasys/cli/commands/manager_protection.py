@@ -44,7 +44,7 @@ _HOSTNAME = re.compile(r"(?=.{1,253}$)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-
     help="Another server that may run the service. Can be repeated. Default: all servers.",
 )  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Inspect, check and show the proposal, without changing anything.")
-@click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Apply without asking for confirmation.")
 @timeout_option("10m", "until the service is running")
 @context_option
 @multi_step(on_hangup="interrupt")
@@ -178,7 +178,7 @@ def _print_addresses(protection: ManagerProtection) -> None:
 @click.command()
 @click.option("--local", is_flag=True, help="Clean up only this node, after the group or its cluster is gone.")
 @click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("10m", "for the group to stop")
 @context_option
 @click.pass_context

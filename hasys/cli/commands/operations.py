@@ -20,6 +20,7 @@ from hasys.api.schema.unfinished_commands import NAME_PREFIX
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_alone, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
+from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate, warn
@@ -49,7 +50,7 @@ _YES_HELP = "Do not ask for confirmation before overriding the quorum."
 _DRY_RUN_KEY = "hasys.dry_run"
 _STOPPING_TYPES = (_OperationType.Switchover, _OperationType.Drain, _OperationType.Stop, _OperationType.Failover)
 
-_job_wait_option = click.option(
+job_wait_option = click.option(
     "--job-wait",
     type=DurationParam(),
     metavar="DURATION",
@@ -58,7 +59,7 @@ _job_wait_option = click.option(
 )
 
 
-def _operation_options(command: CommandFunction, default_timeout: str = _DEFAULT_TIMEOUT) -> CommandFunction:
+def operation_options(command: CommandFunction, default_timeout: str = _DEFAULT_TIMEOUT) -> CommandFunction:
     """Add the options that all operations share: ``--reason``, ``--dry-run``, ``--timeout`` and ``--context``."""
     reason = click.option(
         "--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history."
@@ -77,12 +78,13 @@ def _remember_dry_run(ctx: click.Context, parameter: click.Parameter, requested:
     ctx.meta[_DRY_RUN_KEY] = requested
 
 
-def _is_dry_run() -> bool:
+def is_dry_run() -> bool:
+    """Return whether the current command was given ``--dry-run``."""
     return bool(click.get_current_context().meta.get(_DRY_RUN_KEY))
 
 
 def _with_job_wait(spec: pb.OperationSpec, job_wait: float | None, timeout: float) -> pb.OperationSpec:
-    if _is_dry_run():
+    if is_dry_run():
         return spec
     if job_wait is None:  # A script that limits the time does not expect the command to take many minutes.
         is_limited = click.get_current_context().get_parameter_source("timeout") is ParameterSource.COMMANDLINE
@@ -107,9 +109,9 @@ def _with_job_wait(spec: pb.OperationSpec, job_wait: float | None, timeout: floa
     metavar="TIME",
     help="Schedule the switchover for this time, such as 02:00, 30m (from now) or '2026-12-24 02:00'.",
 )
-@_job_wait_option
+@job_wait_option
 @differences_yes_option
-@_operation_options
+@operation_options
 def switchover(
     group: str,
     target: str,
@@ -132,8 +134,8 @@ def switchover(
     spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
     _confirm_differences(spec, yes=yes)
     spec = _with_job_wait(spec, job_wait, timeout)
-    if at is None or _is_dry_run():
-        _execute(spec, timeout)
+    if at is None or is_dry_run():
+        execute(spec, timeout)
         return
     spec.at.CopyFrom(to_timestamp(at))
     with reword_operation_errors(spec):
@@ -152,7 +154,7 @@ def switchover(
 
 @click.command()
 @click.argument("operation", type=ObjectNameParam("Operation"))
-@_operation_options
+@operation_options
 def cancel(operation: str, reason: str, timeout: float) -> None:
     """Cancel a scheduled OPERATION, or the rest of a rolling restart.
 
@@ -161,7 +163,7 @@ def cancel(operation: str, reason: str, timeout: float) -> None:
     """
     subject = operation.removeprefix(NAME_PREFIX)
     if subject != operation and run_with_client(lambda cluster: tracking.find_interrupted(cluster, subject)):
-        if not _is_dry_run():
+        if not is_dry_run():
             run_with_client(lambda cluster: tracking.dismiss(cluster, subject))
             print_message(msg("unfinished_command.dismissed", "removed the notice {name}", name=operation))
         return
@@ -172,7 +174,7 @@ def cancel(operation: str, reason: str, timeout: float) -> None:
     spec = pb.OperationSpec(
         type=_OperationType.Cancel, group=run_with_client(fetch_group_name), cancels=operation, reason=reason
     )
-    _execute(spec, timeout)
+    execute(spec, timeout)
 
 
 @click.command()
@@ -190,7 +192,7 @@ def cancel(operation: str, reason: str, timeout: float) -> None:
     metavar="DURATION",
     help="Resume automatic failover after this duration, such as 2h.",
 )
-@_operation_options
+@operation_options
 def pause(group: str, until: datetime | None, lasts: float | None, reason: str, timeout: float) -> None:
     """Disable automatic failover for GROUP.
 
@@ -203,7 +205,7 @@ def pause(group: str, until: datetime | None, lasts: float | None, reason: str, 
         spec.until.CopyFrom(to_timestamp(until))
     if lasts is not None:
         spec.lasts.CopyFrom(duration(lasts))
-    _execute(spec, timeout)
+    execute(spec, timeout)
 
 
 @click.command()
@@ -211,13 +213,13 @@ def pause(group: str, until: datetime | None, lasts: float | None, reason: str, 
 @click.option(
     "--to", "node", type=NODE, default="", metavar="NODE", help="Node to start the group on. Default: the best node."
 )
-@_operation_options
+@operation_options
 def start(group: str, node: str, reason: str, timeout: float) -> None:
     """Start GROUP after 'hasys stop' or a monitor has stopped it.
 
     The command waits for the result.
     """
-    _execute(pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason), timeout)
+    execute(pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason), timeout)
 
 
 @click.command()
@@ -229,13 +231,15 @@ def start(group: str, node: str, reason: str, timeout: float) -> None:
 @click.option(
     "--accept-loss", is_flag=True, help="Accept the loss of commits or writes that are missing from NODE's replica."
 )
-@click.option(
-    "--accept-mixture",
+@renamed_option(
+    "--accept-inconsistent",
+    "accept_mixture",
+    former="--accept-mixture",
     is_flag=True,
     help="Start from an inconsistent replica, in which an interrupted resync left a mix of old and new files.",
 )
-@click.option("--yes", is_flag=True, help=_YES_HELP)
-@_operation_options
+@click.option("-y", "--yes", is_flag=True, help=_YES_HELP)
+@operation_options
 def failover(
     group: str, node: str, force: bool, accept_loss: bool, accept_mixture: bool, yes: bool, reason: str, timeout: float
 ) -> None:
@@ -259,7 +263,7 @@ def failover(
         )
     spec = pb.OperationSpec(type=_OperationType.Failover, group=group, node=node, force=True, reason=reason)
     spec.accept_loss, spec.accept_mixture = accept_loss, accept_mixture
-    if accept_loss and not accept_mixture and not _is_dry_run() and _is_interactive():
+    if accept_loss and not accept_mixture and not is_dry_run() and _is_interactive():
         spec.accept_mixture = _confirm_inconsistent_replica(spec)
     _execute_or_override_quorum(spec, timeout, yes=yes)
 
@@ -297,8 +301,8 @@ def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
     required=True,
     help="Role for NODE. With standby, another node serves the group.",
 )
-@click.option("--yes", is_flag=True, help=_YES_HELP)
-@_operation_options
+@click.option("-y", "--yes", is_flag=True, help=_YES_HELP)
+@operation_options
 def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: float) -> None:
     """Make NODE Active or Standby for GROUP after a partition.
 
@@ -311,8 +315,8 @@ def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: f
 
 @click.command("fence-confirm")
 @click.argument("node", type=NODE)
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@_operation_options
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@operation_options
 def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     """Confirm that NODE is powered off.
 
@@ -320,7 +324,7 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     write the same data. Check the machine first. Keep it off until it can reach the other members, because it may
     start its groups again if it boots in isolation.
     """
-    if not (yes or _is_dry_run()):
+    if not (yes or is_dry_run()):
         _confirm(
             msg(
                 "cli_fence_confirm.confirm",
@@ -328,7 +332,7 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
                 node=node,
             )
         )
-    _execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
+    execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
 
 
 def _make_single_argument_command(
@@ -338,18 +342,18 @@ def _make_single_argument_command(
 
     @click.command(_OperationType.Name(kind).lower(), help=help_text)
     @click.argument(subject.name, type=subject)
-    @partial(_operation_options, default_timeout=default_timeout)
+    @partial(operation_options, default_timeout=default_timeout)
     def command(reason: str, timeout: float, **named: str) -> None:
         # group or node
-        _execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]
+        execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]
 
     return command
 
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation, even if other groups depend on GROUP.")
-@_operation_options
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation, even if other groups depend on GROUP.")
+@operation_options
 def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
     """Stop GROUP gracefully.
 
@@ -357,10 +361,10 @@ def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
     that depend on GROUP keep running, but cannot start without it.
     """
     spec = pb.OperationSpec(type=_OperationType.Stop, group=group, reason=reason)
-    if not yes and not _is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
+    if not yes and not is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
         print_message(warning)
         _confirm(msg("cli_stop.confirm", "Stop {group} anyway", group=group))
-    _execute(spec, timeout)
+    execute(spec, timeout)
 
 
 def _dependents_warning(spec: pb.OperationSpec) -> str:
@@ -386,22 +390,27 @@ undrain = _make_single_argument_command(
 
 @click.command()
 @click.argument("node", type=NODE)
-@_job_wait_option
+@job_wait_option
 @differences_yes_option
-@_operation_options
+@operation_options
 def drain(node: str, job_wait: float | None, yes: bool, reason: str, timeout: float) -> None:
     """Move all groups off NODE, and place none there until 'hasys undrain'.
 
     If a group would move to a node that differs in a way that would break the service (see 'hasys diff'), the command
     asks first on a terminal.
     """
+    drain_node(node, job_wait, yes, reason, timeout)
+
+
+def drain_node(node: str, job_wait: float | None, yes: bool, reason: str, timeout: float) -> None:
+    """Drain a node within the current click context, which knows whether the user has set ``--timeout``."""
     spec = pb.OperationSpec(type=_OperationType.Drain, node=node, reason=reason)
     _confirm_differences(spec, yes=yes)
-    _execute(_with_job_wait(spec, job_wait, timeout), timeout)
+    execute(_with_job_wait(spec, job_wait, timeout), timeout)
 
 
 def _confirm_differences(spec: pb.OperationSpec, *, yes: bool) -> None:
-    if not _is_dry_run():
+    if not is_dry_run():
         with reword_operation_errors(spec):
             confirm_planned_move(spec, ask=_confirm if not yes and _is_interactive() else None)
 
@@ -416,7 +425,7 @@ def _complete_step_name(ctx: click.Context, parameter: click.Parameter, incomple
 @click.command()
 @click.argument("group", type=GROUP)
 @click.argument("step", required=False, default="", shell_complete=_complete_step_name)
-@_operation_options
+@operation_options
 def retry(group: str, step: str, reason: str, timeout: float) -> None:
     """Retry the failed resources of GROUP.
 
@@ -427,15 +436,15 @@ def retry(group: str, step: str, reason: str, timeout: float) -> None:
     if is_job_name(step):
         from hasys.workflows.protection.jobs import repeat_job
 
-        dry_run = _is_dry_run()
+        dry_run = is_dry_run()
         print_message(run_with_client(lambda cluster: repeat_job(cluster, group, step, dry_run=dry_run)))
         return
-    _execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
+    execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
 
 
 def restart_process(node: str, role: str, reason: str) -> None:
     """Implement ``hasys node restart-process``, whose command is defined in a module that must not import the API."""
-    _execute(
+    execute(
         pb.OperationSpec(type=_OperationType.RestartProcess, node=node, role=role, reason=reason),
         _RESTART_TIMEOUT_SECONDS,
     )
@@ -462,9 +471,9 @@ def _execute_or_override_quorum(spec: pb.OperationSpec, timeout: float, *, yes: 
     performed twice.
     """
     try:
-        _execute(spec, timeout)
+        execute(spec, timeout)
     except (NoMajority, Unreached) as error:
-        if _is_dry_run():
+        if is_dry_run():
             raise
         from hasys.cli.commands.quorum_override import override_quorum
         from hasys.node.recovery.quorum_override import OverrideRequest
@@ -475,10 +484,10 @@ def _execute_or_override_quorum(spec: pb.OperationSpec, timeout: float, *, yes: 
         override_quorum(request, error.__cause__ if isinstance(error.__cause__, NoMajority) else error)
 
 
-def _execute(spec: pb.OperationSpec, timeout: float) -> None:
+def execute(spec: pb.OperationSpec, timeout: float) -> None:
     """Run an operation and print its result, or print its forecast if ``--dry-run`` was given."""
     with reword_operation_errors(spec):
-        if _is_dry_run():
+        if is_dry_run():
             from hasys.cli.commands.what_if import print_dry_run
 
             print_dry_run(spec, describe_operation(spec))

@@ -84,7 +84,7 @@ def show(output: str) -> None:
     "s3://BUCKET[/PREFIX]. A path must be the same on both nodes. See 'hasys docs arbiter'.",
 )
 @bucket_options
-@click.option("--yes", is_flag=True, help="Confirm the conditions of gateway, or the risk of alone-allowed.")
+@click.option("-y", "--yes", is_flag=True, help="Confirm the conditions of gateway, or the risk of alone-allowed.")
 @_TIMEOUT_OPTION
 @context_option
 def set_(

@@ -10,9 +10,12 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.lazy_group import PartlyLazyGroup
+from hasys.cli.command_table import NODE_COMMANDS
+from hasys.cli.former_names import renamed_option
+from hasys.cli.lazy_group import PartlyLazyGroup, TableGroup
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.node.process_entry import run_core_role, run_role
 from hasys.node.supervision.process_specs import supervise_node, supervise_witness
 
@@ -22,12 +25,9 @@ _CONFIG_OPTION = click.option(
 )  # fmt: skip
 
 
-@click.group()
-def node() -> None:
-    """Run and inspect a whole node.
-
-    A node consists of the store, the guard and the agent, which run under a supervisor.
-    """
+node = TableGroup(
+    "node", table=NODE_COMMANDS, help=msg("help.node", "Manage the servers and witnesses of the cluster.")
+)
 
 
 @click.group(
@@ -203,8 +203,15 @@ def node_job(step: str, job_id: str, command: tuple[str, ...]) -> None:
 
 @store.command("hold")
 @_CONFIG_OPTION
-@click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",
-              help="File to write the store's final state to, for 'hasys restore'.")  # fmt: skip
+@renamed_option(
+    "--save-to",
+    "file",
+    former="--out",
+    required=True,
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="File to write the store's final state to, for 'hasys restore'.",
+)
 def store_hold(path: Path, file: Path) -> None:
     """Keep this member's store stopped until Ctrl-C.
 

@@ -164,7 +164,7 @@ def export(entry_id: str, target: Path, archive: bool, config: Path | None) -> N
 
 @quarantine.command()
 @click.argument("entry_ids", nargs=-1, required=True, metavar="ID...")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @_config_option
 def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
     """Delete entries permanently. Their data may exist nowhere else."""

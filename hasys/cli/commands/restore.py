@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config.node_yaml_parser import load
@@ -32,8 +33,14 @@ if TYPE_CHECKING:  # The store is slow to import.
 @click.option("--passphrase-file", type=click.Path(path_type=Path), metavar="FILE",
               help="Decrypt the backup with the passphrase in the first line of this file.")  # fmt: skip
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
-              help="Directory for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
+@renamed_option(
+    "--base-dir",
+    "home",
+    former="--home",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Directory for keys and data. Default: /etc/hasys/CLUSTER.",
+)
 @click.option("--node", default="", metavar="NAME", help="The member to restore, if this machine has several.")
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="NODE.YAML",
               help="The member. With FILE, only fill its empty data directory and start nothing.")  # fmt: skip

@@ -13,6 +13,7 @@ import click
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, relax_default_timeout, run_with_client
 from hasys.cli.cluster_context_selection import context_option, require_context_path
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import echo, translate, warn
@@ -38,10 +39,12 @@ _SUBJECT = "cluster.rolling"
 )
 @click.option("--skip", "skipped", type=NODE, multiple=True, metavar="NODE", help="Leave a member out. Repeatable.")
 @click.option("--continue", "action", flag_value="continue", help="Continue the run that stopped on this machine.")
-@click.option("--abort", "action", flag_value="abort", help="Forget the run that stopped on this machine.")
+@renamed_option(
+    "--cancel", "action", former="--abort", flag_value="abort", help="Forget the run that stopped on this machine."
+)
 @click.option("--status", "action", flag_value="status", help="Show the progress of this machine's last run.")
 @click.option("--dry-run", is_flag=True, help="Check the cluster and show the order, without changing anything.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--timeout",
     type=DurationParam(),

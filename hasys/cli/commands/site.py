@@ -38,7 +38,7 @@ _KEEP_OFF_WARNING = msg(
     "The other sites form a majority without this one. Keep them off until they can reach this site, or "
     "they will serve too.",
 )
-_YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+_YES_OPTION = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group()

@@ -37,7 +37,7 @@ from hasys.workflows.sites.switchover import (
     help="How long the groups may take to stop. If they take longer, they start again where they were. "
     "The default is extended while a stop makes progress.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("5m", "until everything is running at SITE")
 @context_option
 @multi_step(on_hangup="finish")

@@ -20,7 +20,7 @@ from hasys.node.membership.leave import was_removed
 @click.command()
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
               help="The member's node.yaml. Default: this machine's, in /etc/hasys.")  # fmt: skip
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, hidden=True)
 @click.pass_context
 @multi_step(on_hangup="finish")

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import parse_token
+from hasys.cli.former_names import renamed_option
 from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
@@ -19,8 +20,14 @@ from hasys.util.files import ensure_private_directory
 
 @click.command()
 @click.argument("token", required=False)
-@click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
-              help="Directory for keys and data. Default: %ProgramData%\\hasys\\CLUSTER.")  # fmt: skip
+@renamed_option(
+    "--base-dir",
+    "home",
+    former="--home",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Directory for keys and data. Default: %ProgramData%\\hasys\\CLUSTER.",
+)
 def join(token: str | None, home: Path | None) -> None:
     """Join this machine to a cluster as its witness.
 

@@ -70,7 +70,7 @@ def add(path: Path) -> None:
     is_flag=True,
     help="Stop serving the cluster even if the witness is still a member. Keep its keys and data.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def remove(name: str, force: bool, yes: bool) -> None:
     """Remove a cluster from the shared witness, and delete its keys and data.
 

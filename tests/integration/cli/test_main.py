@@ -89,7 +89,7 @@ def test_commands_are_the_contract_plus_known_additions() -> None:
         "new volume join invite leave member backup restore run import command-files top telemetry renew docs what-if "
         "stop start cancel logs support manager networks try directory module check health restart "
         "site drill quarantine edit upgrade uninstall protect unprotect diff maintenance rolling replica postgresql "
-        "menu recover policy approve adopt ocf data"
+        "menu recover policy approve adopt ocf data config cluster help"
     )
     assert set(COMMANDS) == set(contract.split()) | set(additions.split())
 

@@ -11,7 +11,6 @@ import pytest
 from hasys.cli import witness
 from hasys.cli.examples import EXAMPLES
 from hasys.cli.help_format import wrap_example
-from hasys.cli.main import COMMANDS
 from tests.support.cli.command_parsing import usage_errors
 from tests.support.cli.fixtures import Run
 from tools.command_reference import walk_commands
@@ -20,7 +19,7 @@ from tools.command_reference import walk_commands
 def test_every_command_shows_an_example_of_itself(hasys: Run) -> None:
     contexts = list(walk_commands())
     leaves = {ctx.command_path for ctx in contexts if not isinstance(ctx.command, click.Group)}
-    assert leaves == {f"hasys {name}" for name in EXAMPLES}
+    assert leaves | {"hasys doctor"} == {f"hasys {name}" for name in EXAMPLES}
     for ctx in contexts:
         examples = hasys(*ctx.command_path.split()[1:], "--help").stdout.partition("\nExamples:\n")[2]
         assert examples.startswith(f"  {ctx.command_path}"), ctx.command_path
@@ -57,9 +56,11 @@ def test_overview_begins_with_first_steps_and_ends_with_manual(
     monkeypatch.setenv("HASYS_LANG", language)
     text = hasys("--help").stdout
     names = re.findall(r"^  ([a-z][a-z-]*)  ", text, re.M)
-    assert names[:7] == ["demo", "doctor", "init", "join", "protect", "status", "switchover"]
-    assert names == list(COMMANDS)
-    assert "'hasys docs" in text.split("\n\n")[-1]
+    assert " ".join(names) == (
+        "demo init join protect unprotect status events doctor start stop restart switchover maintenance recover "
+        "config apply node cluster data postgresql manager help"
+    )
+    assert "'hasys help" in text.split("\n\n")[-1]
     assert max(len(line.encode("euc_kr")) for line in text.splitlines()) <= 80  # EUC-KR has one byte per column.
     assert all(re.search("[가-힣]", part) for part in text.split("\n\n")[1:]) == (language == "ko")
 

@@ -12,6 +12,7 @@ from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.data.dialog import TerminalDialog
 from hasys.cli.commands.data.repository import repository_options
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
 from hasys.model.coded_messages import concat, msg
@@ -41,7 +42,9 @@ class _DaysParam(DurationParam):
 @click.option("--keep", type=_DaysParam(), metavar="DURATION", help="How long to keep each backup. Default: 30d.")
 @click.option("--append-only/--no-append-only", default=None,
               help="Whether the repository refuses deletions, so that hasys deletes no old backups.")  # fmt: skip
-@click.option("--off", is_flag=True, help="Turn the backups off. The repository stays as it is.")
+@renamed_option(
+    "--disable", "off", former="--off", is_flag=True, help="Turn the backups off. The repository stays as it is."
+)
 @click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
 @click.option("--yes", "-y", is_flag=True,
               help="Do not ask for confirmation, such as to install packages or to restart PostgreSQL.")  # fmt: skip

@@ -17,6 +17,7 @@ from hasys.cli.cluster_connection import run_even_alone
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.data.repository import repository_options
 from hasys.cli.commands.postgresql.restore import restore as restore_database
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate, warn
@@ -71,11 +72,25 @@ class _Options:
               help="Return to this time, such as '2030-01-31 14:05:30', 14:05 or 10m.")  # fmt: skip
 @click.option("--backup", default="", metavar="ID", help="Restore this backup. 'hasys data backups' lists them.")
 @click.option("--latest", is_flag=True, help="Restore the newest backup.")
-@click.option("--out", default="", metavar="DIR", help="Copy the files to this new directory, and change nothing else.")
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    default="",
+    metavar="DIR",
+    help="Copy the files to this new directory, and change nothing else.",
+)
 @click.option("--undo", is_flag=True, help="Return to the data that the last restore of the whole group replaced.")
 @click.option("--cancel", is_flag=True, help="Cancel a restore that has not changed any data yet.")
-@click.option("--on", "node", type=NODE, default="", metavar="NODE",
-              help="Node to restore on. Default: the Active, or with --out this machine.")  # fmt: skip
+@renamed_option(
+    "--node",
+    "node",
+    former="--on",
+    type=NODE,
+    default="",
+    metavar="NODE",
+    help="Node to restore on. Default: the Active, or with --out this machine.",
+)
 @click.option("--accept-loss", is_flag=True,
               help="Restore although no node with an in-sync replica is available. With --cancel, keep partly "
                    "restored data.")  # fmt: skip

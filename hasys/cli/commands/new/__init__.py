@@ -13,6 +13,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
+from hasys.cli.former_names import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -45,8 +46,10 @@ def new() -> None:
     help="The PostgreSQL cluster, as pg_lsclusters names it, or its data directory. Default: the only one on this "
     "server.",
 )
-@click.option(
-    "--alone",
+@renamed_option(
+    "--without-standby",
+    "alone",
+    former="--alone",
     type=click.Choice(replicated_postgresql.ALONE_CHOICES),
     help="What to do when only one replica is left: keep committing (GoOn), or block commits until there is a "
     "second one (Wait).",
@@ -59,8 +62,13 @@ def new() -> None:
 )
 @site_address_option
 @click.option("--group", default="db", show_default=True, metavar="NAME", help="Name of the group.")
-@click.option(
-    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Manifest file to write. Default: GROUP.yaml.",
 )
 @display_name_option
 @click.option("--apply", "at_once", is_flag=True, help="Also apply the manifest, and wait until everything is running.")
@@ -134,7 +142,15 @@ def postgresql(
 @click.option(
     "--group", default="", metavar="NAME", help="The volume's group, if several groups have a volume of that name."
 )
-@click.option("--out", type=click.Path(path_type=Path), default="mariadb.yaml", show_default=True, metavar="FILE")
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    default="mariadb.yaml",
+    show_default=True,
+    metavar="FILE",
+)
 @context_option
 def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path) -> None:
     """Set up a MariaDB on a replicated volume.
@@ -186,8 +202,13 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
     help="Wait for the other servers only when a program syncs. Faster, but a failover can lose unsynced changes.",
 )
 @click.option("--group", default="data", show_default=True, metavar="NAME", help="Name of the group.")
-@click.option(
-    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Manifest file to write. Default: GROUP.yaml.",
 )
 @context_option
 def new_directory(

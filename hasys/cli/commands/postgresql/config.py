@@ -11,6 +11,7 @@ from rich.text import Text
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_config import describe_configuration
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
@@ -141,7 +142,9 @@ def _change(name: str, changes: Mapping[str, str | None], node: str) -> None:
 
 @config.command(short_help="Make the standbys follow the primary's configuration.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
-@click.option("--off", is_flag=True, help="Stop sharing. Each server keeps the files that it has.")
+@renamed_option(
+    "--disable", "off", former="--off", is_flag=True, help="Stop sharing. Each server keeps the files that it has."
+)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option
 def share(name: str, off: bool, yes: bool) -> None:

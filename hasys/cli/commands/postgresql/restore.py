@@ -11,6 +11,7 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_restore import describe_restore
@@ -40,7 +41,15 @@ _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
 @click.option("--backup", default="", metavar="LABEL", help="Backup to start from. Default: the newest suitable one.")
 @click.option("--timeline", type=click.IntRange(1, 2**32 - 1), metavar="NUMBER",
               help="Timeline to follow. Default: the one that was current at the target.")  # fmt: skip
-@click.option("--on", "node", type=NODE, default="", metavar="NODE", help="Node to restore on. Default: the Active.")
+@renamed_option(
+    "--node",
+    "node",
+    former="--on",
+    type=NODE,
+    default="",
+    metavar="NODE",
+    help="Node to restore on. Default: the Active.",
+)
 @click.option("--accept-loss", is_flag=True, help="Restore although no node with an in-sync replica is available.")
 @click.option("--dry-run", is_flag=True, help="Recover the backup, report the result, and discard it.")
 @click.option("--prepare", is_flag=True,

@@ -30,7 +30,7 @@ def status(name: str, output: str) -> None:
     group_name, _, resource_name = name.partition("/")
     databases = [
         (group, resource)
-        for group in run_even_alone(_fetch_status).groups
+        for group in run_even_alone(fetch_status).groups
         for resource in group.resources
         if resource.kind == "PostgreSQL" and group_name in ("", group.name) and resource_name in ("", resource.name)
     ]
@@ -52,7 +52,8 @@ def status(name: str, output: str) -> None:
         print_renderables(parts[1:])
 
 
-async def _fetch_status(cluster: ClusterClient) -> api.StatusResponse:
+async def fetch_status(cluster: ClusterClient) -> api.StatusResponse:
+    """Return the status, completed by the local guard if there is no majority."""
     current = await cluster.status()
     if not current.cluster.quorum and not IS_WINDOWS:
         from hasys.node.recovery.quorum_override import merge_local_guard_status

@@ -21,7 +21,9 @@ from hasys.cli.commands.protect import addition, flow, jobs, later_proof, propos
 from hasys.cli.commands.protect.directory_checks import with_directory_obstacles
 from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
+from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.output_translation import translate
 from hasys.cli.site_address_option import site_address_option
 from hasys.model import cluster_level
@@ -88,7 +90,13 @@ def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tu
     return tuple(map(resolve, words))
 
 
-@click.command()
+@click.command(
+    cls=CommandWithForms,
+    forms={
+        "--module": ("hasys.cli.commands.module.commands", "install"),
+        "--from": ("hasys.cli.commands.adopt", "adopt"),
+    },
+)
 @click.argument("unit", nargs=-1)
 @click.option(
     "--list", "list_only", is_flag=True, help="Only list this server's unprotected services and applications."
@@ -120,13 +128,26 @@ def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tu
 @click.option(
     "--merge", "merged", multiple=True, metavar="GROUP", help="Merge this group into --group. Can be repeated."
 )
+@click.option(
+    "--module", metavar="MODULE", expose_value=False,
+    help="Use this module instead of inspecting a running service. See 'hasys protect --module --help'.",
+)  # fmt: skip
+@click.option(
+    "--from", metavar="PRODUCT", expose_value=False,
+    help="Take over from keepalived, pacemaker or patroni. See 'hasys protect --from --help'.",
+)  # fmt: skip
 @click.option("--no-module", is_flag=True, help="Build the group from the inspection even if a module fits.")
 @click.option("--force", is_flag=True, help="Continue although the inspection has found obstacles.")
 @click.option("--dry-run", is_flag=True, help="Inspect, check and show the proposal, without changing anything.")
-@click.option(
-    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Also write the group's manifest to this new file."
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Also write the group's manifest to this new file.",
 )
-@click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Apply without asking for confirmation.")
 @proof_options
 @proposal_options
 @timeout_option("10m", "until the service is running")

@@ -30,7 +30,7 @@ from hasys.workflows.protection.unprotect import UnprotectPlan, plan_unprotect, 
     "--path", "paths", multiple=True, metavar="PATH", help="Only stop replicating this path. Can be repeated."
 )
 @click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("10m", "for the group to stop")
 @context_option
 @multi_step(on_hangup="finish")

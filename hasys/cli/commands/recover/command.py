@@ -111,7 +111,9 @@ def _is_interactive() -> bool:
     "--to", "node", type=NODE, default="", metavar="NODE", help="Node whose data to use. Default: the safest one."
 )
 @click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
-@click.option("--yes", is_flag=True, help="Do not ask. This confirms that the members without a response are off.")
+@click.option(
+    "-y", "--yes", is_flag=True, help="Do not ask. This confirms that the members without a response are off."
+)
 @click.option("--accept-loss", is_flag=True, help="With --yes, also start from an outdated or inconsistent replica.")
 @click.option("--standalone", is_flag=True, help="Last resort: stop hasys here, and let systemd run the groups.")
 @click.option("--undo", is_flag=True, help="With --standalone, return the groups to hasys.")

@@ -10,6 +10,7 @@ import click
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.printing import output_option, print_message
 from hasys.model.coded_messages import msg
@@ -137,7 +138,7 @@ def create(
     run_with_client(lambda cluster: make(cluster, request, print_message))
 
 
-@volume.command()
+@volume.command(hidden=True)
 @click.argument("name", type=VOLUME, default="")
 @_GROUP_OPTION
 @output_option("table", "json")
@@ -193,8 +194,10 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     metavar="NODE",
     help="Node whose changes are saved in the image and then discarded.",
 )
-@click.option(
-    "--aside",
+@renamed_option(
+    "--save-to",
+    "aside",
+    former="--aside",
     default=DEFAULT_BACKUP_DIR,
     show_default=True,
     metavar="DIR",
@@ -221,7 +224,7 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     )
 
 
-@volume.command()
+@volume.command(hidden=True)
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
 @click.option("--repair", is_flag=True, help="Overwrite the blocks that differ with the data of the Active.")
