@@ -5,7 +5,7 @@ A command line that is stored, or sent to another node, uses the former names, b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 import click
@@ -102,6 +102,17 @@ class RenamedOption(click.Option):
             super().add_to_parser(parser, ctx)
         finally:
             self.opts = visible
+
+
+class RenamedChoice(click.Choice[str]):
+    """A choice that also accepts the former name of each value, and passes that name to the command."""
+
+    def __init__(self, former: Mapping[str, str]) -> None:
+        super().__init__(former, case_sensitive=False)
+        self.former = former
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return str(value) if value in self.former.values() else self.former[super().convert(value, param, ctx)]
 
 
 def renamed_option(*declarations: str, former: str, **attributes: Any) -> Callable[[_Function], _Function]:

@@ -20,7 +20,7 @@ from google.protobuf.descriptor_pb2 import (
     FileDescriptorProto,
 )
 
-from hasys.cli.former_names import accepted_spellings
+from hasys.cli.former_names import RenamedChoice, accepted_spellings
 from hasys.cli.main import app
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS
@@ -72,7 +72,8 @@ def _accepted_values(parameter: click.Parameter) -> Properties:
     if parameter.multiple or parameter.nargs == -1:
         properties["repeatable"] = True
     if isinstance(parameter.type, click.Choice):
-        properties["choices"] = sorted(map(str, parameter.type.choices))
+        former = parameter.type.former.values() if isinstance(parameter.type, RenamedChoice) else ()
+        properties["choices"] = sorted(map(str, (*parameter.type.choices, *former)))
     return properties
 
 

@@ -109,6 +109,7 @@ def _with_job_wait(spec: pb.OperationSpec, job_wait: float | None, timeout: floa
     metavar="TIME",
     help="Schedule the switchover for this time, such as 02:00, 30m (from now) or '2026-12-24 02:00'.",
 )
+@click.option("--cancel", "withdraw", is_flag=True, help="Withdraw the switchover that is scheduled or waits for jobs.")
 @job_wait_option
 @differences_yes_option
 @operation_options
@@ -117,6 +118,7 @@ def switchover(
     target: str,
     node: str,
     at: datetime | None,
+    withdraw: bool,
     job_wait: float | None,
     yes: bool,
     reason: str,
@@ -128,9 +130,16 @@ def switchover(
     other node differs in a way that would break the service (see 'hasys diff'), the command asks first on a terminal.
 
     With --at, the switchover starts automatically at that time, at most ten minutes late. Until then, you can withdraw
-    it with 'hasys cancel'.
+    it with --cancel.
     """
     node = name_from_argument_or_option(target, node)
+    if withdraw:
+        if node or at is not None or job_wait is not None:
+            raise click.UsageError(
+                msg("cli_switchover.cancel_alone", "--cancel cannot be combined with a node, --at or --job-wait")
+            )
+        cancel_pending(_OperationType.Switchover, group, reason, timeout)
+        return
     spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
     _confirm_differences(spec, yes=yes)
     spec = _with_job_wait(spec, job_wait, timeout)
@@ -150,6 +159,31 @@ def switchover(
             name=name,
         )
     )
+
+
+def cancel_pending(kind: _OperationType.ValueType, group: str, reason: str, timeout: float) -> None:
+    """Cancel the unfinished operation of this type on a group. Refuse if there is none, or more than one."""
+    names = sorted(
+        each.operation.metadata.name
+        for each in run_with_client(lambda cluster: cluster.list("Operation")).objects
+        if (each.operation.spec.type, each.operation.spec.group) == (kind, group)
+        and each.operation.status.state not in ("Succeeded", "Failed")
+    )
+    operation = describe_operation(pb.OperationSpec(type=kind, group=group))
+    if not names:
+        raise Refused(
+            msg("cli_cancel.none", "no {operation} is pending, so there is nothing to cancel", operation=operation)
+        )
+    if len(names) > 1:
+        raise Refused(
+            msg(
+                "cli_cancel.several",
+                "more than one {operation} is pending ({names}); choose one with 'hasys cancel OPERATION'",
+                operation=operation,
+                names=", ".join(names),
+            )
+        )
+    execute(pb.OperationSpec(type=_OperationType.Cancel, group=group, cancels=names[0], reason=reason), timeout)
 
 
 @click.command()
@@ -215,11 +249,30 @@ def pause(group: str, until: datetime | None, lasts: float | None, reason: str, 
 )
 @operation_options
 def start(group: str, node: str, reason: str, timeout: float) -> None:
-    """Start GROUP after 'hasys stop' or a monitor has stopped it.
+    """Start GROUP after it was stopped, or try its failed resources again.
 
-    The command waits for the result.
+    The command waits for the result, and does not touch the resources that are running. If the group is down because
+    a server has failed, use 'hasys recover'.
     """
-    execute(pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason), timeout)
+    spec = pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason)
+    with reword_operation_errors(spec):
+        status = run_even_alone(lambda cluster: cluster.status())
+    # Without a majority, the node itself retries on a start.
+    if status.cluster.quorum and any(view.name == group and _has_failed_on(view, node) for view in status.groups):
+        spec.type, spec.node = _OperationType.Retry, ""
+    execute(spec, timeout)
+
+
+def _has_failed_on(group: api.GroupView, node: str) -> bool:
+    """Return whether a group has failed where it is assigned, which must be ``node`` if that is given.
+
+    A retry also forgets the failures on the other nodes, so a start of a healthy group must not become one.
+    """
+    if group.stopped or node not in ("", group.active):
+        return False
+    if group.seats:
+        return any(resource.state == "Failed" for resource in group.resources)
+    return bool(group.active) and group.phase in ("Failed", "Degraded")
 
 
 @click.command()

@@ -13,7 +13,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
-from hasys.cli.former_names import renamed_option
+from hasys.cli.former_names import RenamedChoice, renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -50,9 +50,9 @@ def new() -> None:
     "--without-standby",
     "alone",
     former="--alone",
-    type=click.Choice(replicated_postgresql.ALONE_CHOICES),
-    help="What to do when only one replica is left: keep committing (GoOn), or block commits until there is a "
-    "second one (Wait).",
+    type=RenamedChoice({"continue": "GoOn", "wait": "Wait"}),
+    help="What to do when only one replica is left: keep committing (continue), or block commits until there is a "
+    "second one (wait).",
 )
 @click.option(
     "--disk",
