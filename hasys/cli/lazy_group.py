@@ -169,8 +169,6 @@ class TableGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if ctx.resilient_parsing:  # Shell completion must not fail on a typo.
-            if args[0] == "help" and len(args) > 1:
-                args = args[1:]
             return super().resolve_command(ctx, args)
         if args[0] not in self.list_commands(ctx) and not args[0].startswith("-"):
             hint = self.suggestions.get(args[0])

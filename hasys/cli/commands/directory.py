@@ -37,13 +37,13 @@ COLUMNS = ("DIRECTORY", "NODE", "REPLICA", "SINCE", "REMAINING", "RATE", "TIME L
 
 @click.group("directory", cls=PartlyLazyGroup, table={"relabel": ("hasys.cli.commands.directory_relabel", "relabel")})
 def directory() -> None:
-    """Inspect and verify replicated directories.
+    """Maintain replicated directories.
 
-    A replicated directory has the same content on every server of its group.
+    To inspect them, use 'hasys data status' and 'hasys data verify'.
     """
 
 
-@directory.command()
+@directory.command(hidden=True)
 @click.argument("name", type=CompletedNameParam("ReplicatedDirectory", "directory"), default="", metavar="[GROUP/]NAME")
 @output_option("table", "json")
 @context_option
@@ -65,15 +65,7 @@ def status(name: str, output: str) -> None:
             for group, resource_view in directories
         ])  # fmt: skip
     elif directories:
-        time_formatter = make_time_formatter()
-        print_table(
-            COLUMNS,
-            [
-                row
-                for group, resource_view in directories
-                for row in _replica_rows(group, resource_view, time_formatter)
-            ],
-        )
+        print_replicas(directories)
     else:
         print_message(
             msg(
@@ -84,7 +76,7 @@ def status(name: str, output: str) -> None:
         )
 
 
-@directory.command()
+@directory.command(hidden=True)
 @click.argument("name", type=CompletedNameParam("ReplicatedDirectory", "directory"), metavar="[GROUP/]NAME")
 @click.option(
     "--timeout",
@@ -121,6 +113,12 @@ def compare(name: str, timeout: float | None) -> None:
             raise Refused(error.reason) from None
 
     print_message(run_with_client(run_comparison))
+
+
+def print_replicas(directories: Sequence[tuple[str, api.ResourceView]]) -> None:
+    """Print a table of the replicas of these directories, each of which comes with the name of its group."""
+    time_formatter = make_time_formatter()
+    print_table(COLUMNS, [row for group, view in directories for row in _replica_rows(group, view, time_formatter)])
 
 
 def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[api.GroupView, api.ResourceView]]:

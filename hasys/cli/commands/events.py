@@ -21,6 +21,8 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed, format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.former_names import renamed_option
+from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
 from hasys.cli.output.cluster_status_tables import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
@@ -61,10 +63,14 @@ _MAX_EVENTS = 5000
 """The number of events that a cluster retains."""
 
 
-@click.command()
+@click.command(cls=CommandWithForms, forms={"--history": (__name__, "history")})
 @click.argument("what", metavar="[GROUP|KIND/NAME]", nargs=-1, shell_complete=complete_event_subject)
 @group_option("Show only events about this group.")
-@click.option("-f", "--follow", "-w", "--watch", "follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
+@click.option(
+    "--history", is_flag=True, expose_value=False,
+    help="Show past operations and the timeline of each move instead. See 'hasys events --history --help'.",
+)  # fmt: skip
+@renamed_option("-f", "--follow", former="-w --watch", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option(
     "--limit",
     type=click.IntRange(1, _MAX_EVENTS),

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import click
 
 from hasys.cli.command_table import COMMANDS, SUBCOMMANDS
-from hasys.cli.commands.docs import docs, resolve_page
+from hasys.cli.commands.docs import docs, list_pages, resolve_page
 from hasys.cli.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from hasys.cli.help_format import write_rows
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, CommandWithForms
@@ -15,8 +15,15 @@ from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
 
 
+def _complete_word(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    if ctx.params.get("manual"):
+        return [name for name in list_pages() if name.startswith(incomplete)]
+    found = _find_command(ctx.find_root(), ctx.params.get("words") or ())
+    return [item.value for item in found.command.shell_complete(found, incomplete)] if found else []
+
+
 @click.command("help", context_settings={"ignore_unknown_options": True})
-@click.argument("words", metavar="[COMMAND | PAGE | WORDS...]", nargs=-1)
+@click.argument("words", metavar="[COMMAND | PAGE | WORDS...]", nargs=-1, shell_complete=_complete_word)
 @click.option("--all", "show_all", is_flag=True, help="Also list the advanced commands and the former names.")
 @click.option("--manual", is_flag=True, help="Print the manual's contents, or a PAGE that is named like a command.")
 @click.option("--list", "listed", is_flag=True, help="List the names of all pages and examples.")

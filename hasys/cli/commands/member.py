@@ -21,6 +21,7 @@ from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
 from hasys.cli.commands.diff_fix import confirm_plan
 from hasys.cli.copy_instructions import print_copy_instructions
+from hasys.cli.former_names import renamed_option
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
@@ -69,8 +70,10 @@ _SITE_OPTION = click.option(
     help="The member's site, if it is not the primary site. By default, groups move there only on an "
     "operator's command. An Observer at a remote site replicates the store's log.",
 )
-_OUT_OPTION = click.option(
-    "--out",
+_OUT_OPTION = renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Write the new member's directory to DIR/NAME, for you to copy. Default: write it next to the client "
@@ -140,7 +143,7 @@ def here(output: str) -> None:
 @_SECRET_OPTION
 @click.option("--include", "included", type=GROUP, multiple=True, metavar="GROUP",
               help="Wait for the member to join, then do as 'hasys member include' does. Repeatable.")  # fmt: skip
-@click.option("--yes", is_flag=True, help="With --include: confirm the installation of the groups' software.")
+@click.option("-y", "--yes", is_flag=True, help="With --include: confirm the installation of the groups' software.")
 @timeout_option("1h", "with --include, for the member to join, and then for its replicas")
 @context_option
 def add(
@@ -196,7 +199,7 @@ def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> N
 @click.argument("name", type=NODE, metavar="NODE")
 @click.argument("groups", nargs=-1, required=True, type=GROUP, metavar="GROUP...")
 @site_address_option
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("10m", "for the replicas on NODE. They keep synchronizing after a timeout")
 @context_option
 def include(name: str, groups: Sequence[str], elsewhere: Sequence[str], yes: bool, timeout: float) -> None:
@@ -264,6 +267,7 @@ def remove(name: str, update_groups: bool, timeout: float) -> None:
 @_SECRET_OPTION
 @timeout_option("10m", "for NEW to join, and then for its replicas. After a timeout, run the command again to resume")
 @click.option(
+    "-y",
     "--yes",
     is_flag=True,
     help="Confirm the changes to NEW, and with two nodes that OLD is powered off and will be erased.",

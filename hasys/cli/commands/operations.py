@@ -270,9 +270,9 @@ def _has_failed_on(group: api.GroupView, node: str) -> bool:
     """
     if group.stopped or node not in ("", group.active):
         return False
-    if group.seats:
+    if group.seats or group.phase == "Degraded":
         return any(resource.state == "Failed" for resource in group.resources)
-    return bool(group.active) and group.phase in ("Failed", "Degraded")
+    return bool(group.active) and group.phase == "Failed"
 
 
 @click.command()

@@ -47,7 +47,7 @@ def complete(populated_cluster: FakeCluster) -> Completer:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("st", ["status", "stop", "start", "store"]),
+        ("st", ["status", "start", "stop"]),
         ("get gr", ["groups"]),
         ("get groups,no", ["groups,nodes"]),
         ("get group ", ["mail", "web"]),

@@ -21,6 +21,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_o
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
+from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
@@ -103,7 +104,7 @@ def show(name: str) -> None:
     print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
 
 
-@module.command()
+@module.command(hidden=True)
 @click.argument("name", metavar="MODULE|DIRECTORY|FILE", shell_complete=_complete_module_name)
 @click.option(
     "--set",
@@ -122,8 +123,13 @@ def show(name: str) -> None:
     metavar="NODE",
     help="A server to run on. Repeat for each, starting with the preferred one. Default: all servers.",
 )
-@click.option(
-    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Write the manifest to FILE instead of applying it."
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Write the manifest to FILE instead of applying it.",
 )
 @click.option(
     "--key",
@@ -132,7 +138,7 @@ def show(name: str) -> None:
     help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
 )
 @click.option("--dry-run", is_flag=True, help="Check the servers and show the proposal, without changing anything.")
-@click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Apply without asking for confirmation.")
 @proposal_options
 @timeout_option("5m", "until everything is running")
 @context_option
@@ -179,7 +185,7 @@ def install(
     help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
 )
 @click.option("--dry-run", is_flag=True, help="Check the servers and show the proposal, without changing anything.")
-@click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Apply without asking for confirmation.")
 @proposal_options
 @timeout_option("5m", "until everything is running")
 @context_option
@@ -284,8 +290,13 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 
 @module.command()
 @click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIRECTORY")
-@click.option(
-    "--out", type=click.Path(path_type=Path), metavar="FILE", help="File to write. Default: NAME-VERSION.hasys."
+@renamed_option(
+    "--save-to",
+    "out",
+    former="--out",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="File to write. Default: NAME-VERSION.hasys.",
 )
 @context_option
 def pack(folder: Path, out: Path | None) -> None:
