@@ -326,6 +326,11 @@ class NodeConfig:
         """The file in which the guard records what it holds, for use after a reset (hasys.guard.crash_log)."""
         return self.data_dir / "guard.notes"
 
+    @property
+    def policy_ttl(self) -> float:
+        """The TTL from which this node derives the lifetime of an arbiter's lock and the time of a takeover."""
+        return self.mode.ttl or self.initial_cluster_timing().ttl
+
     def initial_cluster_timing(self) -> Timing:
         """Return the timing that a new cluster starts with."""
         return self.timing or LEGACY_PROFILES[self.profile]

@@ -38,6 +38,8 @@ class Mode:
     """The values of :data:`SETTING_KEYS`. If there are none, each node uses those in its node.yaml."""
     sealed_files: str = field(default="", repr=False)
     """The encrypted credentials of an arbiter (:mod:`hasys.store.sealed_arbiter_files`), or ""."""
+    ttl: float = 0.0
+    """The TTL from which both nodes derive the time of a takeover, or 0 for that of node.yaml (decision 0100)."""
 
     @property
     def may_have_tokens(self) -> bool:

@@ -52,6 +52,7 @@ class SavedMode:
         """Replace the file durably. Raise ``OSError``, or ``Refused`` if other users control its directory."""
         mode = {"policy": self.mode.policy, "stage": self.mode.stage, "settings": dict(self.mode.settings)}
         mode |= {"sealedFiles": self.mode.sealed_files} | ({"absent": self.absent} if self.absent else {})
+        mode |= {"ttl": repr(self.mode.ttl)} if self.mode.ttl else {}
         ensure_private_directory(path.parent)
         replace_file(path, json.dumps({**self.number._asdict(), **mode, "peer": self.peer}).encode() + b"\n")
 
@@ -61,7 +62,10 @@ class SavedMode:
         try:
             raw = json.loads(path.read_bytes())
             settings = {key: str(value) for key, value in raw["settings"].items() if key in SETTING_KEYS}
-            mode = Mode(str(raw["policy"]), STAGES[STAGES.index(raw["stage"])], settings, str(raw["sealedFiles"]))
+            stage, ttl = STAGES[STAGES.index(raw["stage"])], float(raw.get("ttl", 0))
+            if not 0 <= ttl < float("inf"):
+                raise ValueError(f"ttl: {ttl}")
+            mode = Mode(str(raw["policy"]), stage, settings, str(raw["sealedFiles"]), ttl)
             number = StepNumber(int(raw["generation"]), int(raw["step"]))
             return cls(number, mode, raw["peer"], str(raw.get("absent", "")))
         except (FileNotFoundError, NotADirectoryError):

@@ -48,7 +48,7 @@ def start_worker(config: NodeConfig, loop: EventLoop, clock: Callable[[], float]
 
 def request_timeout(config: NodeConfig) -> float:
     """Return the seconds after which a request to a bucket is abandoned. Another one can still renew the lock."""
-    return LOCK_LIFETIME_TTLS * config.initial_cluster_timing().ttl / 2
+    return LOCK_LIFETIME_TTLS * config.policy_ttl / 2
 
 
 def release_share(run_dir: Path, timeout: float) -> None:

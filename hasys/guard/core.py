@@ -282,7 +282,7 @@ class Guard:
                 self._is_loading_policy = True
                 source.load(lambda config: self._on_policy_loaded(source, config))
             raise Refused(self._policy_error or msg("policy_change.loading", "the policy is being loaded"))
-        self.apply(holder.set_mode(Mode(holder.policy, holder.stage), self.now()))  # This guard may have restarted.
+        self.apply(holder.set_mode(holder.mode, self.now()))  # This guard may have restarted.
         obstacle = tiebreaker.arming_obstacle if is_arming and tiebreaker is not None else ""
         if obstacle := obstacle or source.obstacle or holder.find_mode_obstacle(self.now()):
             raise Refused(obstacle)
@@ -299,6 +299,7 @@ class Guard:
     def _switch_mode(self, source: PolicySource, config: NodeConfig) -> None:
         holder, old = self.deps.holder, source.config
         is_other_policy = (config.policy, config.arbiter, config.router) != (old.policy, old.arbiter, old.router)
+        is_other_policy |= config.mode.ttl != old.mode.ttl
         # A node that has lost its saved mode can go directly from one arbiter to another, and must discard its locks.
         effects = holder.set_mode(Mode(SAFE), self.now()) if is_other_policy and config.policy == old.policy else []
         effects += holder.set_mode(config.mode, self.now())

@@ -149,6 +149,7 @@ class GuardProcess:
             remaining,
             policy=config.policy,
             stage=config.mode.stage,
+            policy_ttl=config.mode.ttl,
             tokens={**ownership_tokens.load(config.ownership_tokens_path), **persistent.tokens}
             if config.policy or config.changed_mode  # The tokens of a previous policy must still be removed.
             else {},

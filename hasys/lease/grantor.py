@@ -575,6 +575,7 @@ class Grantor(PossibleHolders):
         ``pair`` names the two nodes. It matters only if the first mode may have ownership tokens.
         """
         mode, self.policy = modes[0], modes[0].policy
+        self.report_lifetime = LOCK_LIFETIME_TTLS * (mode.ttl or self.seed_ttl) or self.report_lifetime
         if self.freed_by is ReassignmentCondition.EXPIRY and self._proof is not None:
             for group in self._grant_records:  # Discard expired grants, because no guard will report their release.
                 self._grant_expiry_on_other_nodes("", group, self._proof.t_q)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
-from hasys.config import ARBITER
+from hasys.config import ALONE_ALLOWED, ARBITER, TAKEOVER_POLICIES
 from hasys.config.policy_mode import DISARMED, Mode
 from hasys.lease.disk_lock import ClaimTable
 from hasys.lease.frozen_groups import OBJECTION_TTLS, FreezeScope, FrozenGroup, GuardHistory
@@ -106,7 +106,7 @@ class LeaseHolder:
     carries each group's lease. A restored plan without remaining time is given up by the first call of :meth:`expire`.
 
     In a two-node cluster, ``tokens`` holds the epoch of each ownership token that an earlier guard saved, and
-    ``taken_over`` lists the groups that it had taken over.
+    ``taken_over`` lists the groups that it had taken over. ``policy_ttl`` is :attr:`Mode.ttl`.
     """
 
     def __init__(
@@ -122,18 +122,21 @@ class LeaseHolder:
         *,
         policy: str = MAJORITY,
         stage: str = "",
+        policy_ttl: float = 0.0,
         tokens: Mapping[str, int] | None = None,
         taken_over: Collection[str] = (),
     ) -> None:
         self.cluster, self.node, self.boot = cluster, node, boot
-        self._set_rules(policy, stage, timing.ttl)
+        self._policy_ttl = policy_ttl
+        self._set_rules(policy, stage, policy_ttl or timing.ttl)
         self.schedule = KeepAliveSchedule(stores, timing.keepalive, nonce)
         self.fence_budget = timing.fence_budget
         # An override renews itself for ``_renewal_ttl``. Leaders rely on that limit when they wait for it to expire.
         self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl
         self.granted_ttl = timing.ttl
-        """The TTL of the newest grant. ``ttl`` is the longest one so far."""
-        self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
+        """The TTL of the newest grant. ``ttl`` is the longest one that a right of another node may still have."""
+        self._ttl_changed_at = _NEVER
+        self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * (policy_ttl or timing.ttl))
         """This node's claims on the arbiter disk (``arbiter`` policy only)."""
         self.locks: GroupLocks = self.claim_table
         self._awake_since: float | None = None  # local clock: the start, or the last missed deadline
@@ -177,6 +180,18 @@ class LeaseHolder:
         """The seconds without a leader after which the groups that this node ran last may start again."""
 
     @property
+    def mode(self) -> Mode:
+        """The mode that this node follows, without the settings of its tiebreaker."""
+        return Mode(self.policy, self.stage, ttl=self._policy_ttl)
+
+    @property
+    def _token_ttl(self) -> float:
+        """The time by which a token renews its right. The peer may not know of a longer TTL from the past."""
+        if self.policy != ALONE_ALLOWED:
+            return self.ttl
+        return min(self.ttl, ISOLATION_TTLS / 2 * (self._policy_ttl or self._seed_ttl))
+
+    @property
     def is_disarmed(self) -> bool:
         """Whether this node must not take a group over, although its policy has takeovers."""
         return self.stage == DISARMED or self._is_dismissed
@@ -188,14 +203,17 @@ class LeaseHolder:
         ``Refused``, without any effect, while a takeover depends on the present policy.
         """
         effects: list[Effect] = []
-        if mode.policy != self.policy:
+        if (mode.policy, mode.ttl) != (self.policy, self._policy_ttl):
             if any(held.right is HoldBasis.TAKEOVER for held in self._held.values()):
                 raise Refused(msg("policy_change.override_active", "a group is running without quorum"))
             self._earlier_rights_end = self._last_right_end()
             self.locks = self.claim_table = self.claim_table.without_claims()
             reason = msg("lease.policy_changed", "the policy changed")
             effects += [self._revoke_frozen_group(group, reason) for group in list(self.frozen)]
-        self._set_rules(mode.policy, mode.stage, self._seed_ttl)
+        ttl = mode.ttl or self._seed_ttl
+        if mode.ttl != self._policy_ttl:
+            self._policy_ttl, self.claim_table.lifetime = mode.ttl, LOCK_LIFETIME_TTLS * ttl
+        self._set_rules(mode.policy, mode.stage, ttl)
         effects += self._acquire_tokens(now) if HoldBasis.TOKEN in self.rules else self._surrender_tokens()
         return effects + self.expire(now)
 
@@ -391,7 +409,7 @@ class LeaseHolder:
             self.epochs.released_epochs_to_report(), health,
             tuple((g, h.epoch, h.override.self_renewing) for g, h in self._held.items() if h.override is not None),
         )  # fmt: skip
-        lists_retained, policy = mode_on_wire(Mode(self.policy, self.stage))
+        lists_retained, policy = mode_on_wire(self.mode)
         if lists_retained:
             message = replace(message, retained=tuple(self.retained_groups().items()), policy=policy)
         return message, stores
@@ -410,7 +428,9 @@ class LeaseHolder:
         for group in self.overrides():
             effects += self._permit_if_plan_registered(group, now)
         effects += extended
-        extended = self.extend({group: now + self.ttl for group, h in held.items() if h.right is HoldBasis.TOKEN})
+        extended = self.extend(
+            {group: now + self._token_ttl for group, h in held.items() if h.right is HoldBasis.TOKEN}
+        )
         if self.is_isolated(now) and HoldBasis.TOKEN in self.rules:
             for group in self._tokens.owned:
                 effects += self._resume_group_with_token(group, now)
@@ -475,6 +495,10 @@ class LeaseHolder:
         self.schedule.on_grant(grant, now)
         if grant.fence_budget > 0:
             self.fence_budget = grant.fence_budget
+        if grant.ttl != self.granted_ttl:
+            self._ttl_changed_at = now
+        elif self.policy in TAKEOVER_POLICIES and now > self._ttl_changed_at + add_clock_drift_margin(self.ttl):
+            self.ttl = grant.ttl  # Every longer grant has expired, and would only delay a takeover.
         self.ttl, self._renewal_ttl = max(self.ttl, grant.ttl), min(self._seed_ttl, grant.ttl)
         self.granted_ttl, self.is_peer_off = grant.ttl, grant.is_peer_off
         self.replaceable, self.replaceable_after_crash = grant.replaceable, grant.replaceable_after_crash
@@ -724,7 +748,7 @@ class LeaseHolder:
         until = (
             self.locks.valid_until(group)
             if self.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK)
-            else now + self.ttl
+            else now + self._token_ttl
         )
         if (
             self.is_group_held_or_releasing(group)

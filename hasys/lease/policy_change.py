@@ -58,6 +58,11 @@ class PolicyRecord:
         return (self.mode,) if self.previous is None else (self.mode, self.previous)
 
     @property
+    def lasting_mode(self) -> Mode:
+        """The mode for which new settings are meant: the target, unless that depends on a third member."""
+        return self.mode if self.member or self.absent else self.target or self.mode
+
+    @property
     def admits_third_voter(self) -> bool:
         """Whether a member that has caught up may begin to vote."""
         return self.mode.allows_third_voter and (bool(self.absent) or self.target in (None, MAJORITY_MODE))

@@ -53,7 +53,7 @@ class Detection:
         self._check(profile, policy)
         base = replace(profile, **(overrides or {}))
         commit_time = 2 * (base.rtt + base.fsync)
-        ttl = self.seconds / _TAKEOVER_TTLS[policy] if has_fixed_detection(policy) else None
+        ttl = self.seconds / _TAKEOVER_TTLS[policy] if policy in _TAKEOVER_TTLS else None
         # The ratios below are those of the profile ``default``. With them, Timing.check needs 6.45 keep-alive intervals
         # in the usable part of a lease, of which the last heartbeat interval lies outside the detection time.
         if ttl is None:
@@ -130,31 +130,15 @@ class Detection:
         return message
 
 
-def has_fixed_detection(policy: str) -> bool:
-    """Return whether the detection time under a two-node ``policy`` comes from node.yaml and not from the Cluster.
+def needs_agreed_ttl(policy: str) -> bool:
+    """Return whether the detection time under a two-node ``policy`` follows the TTL of the mode, and not of the leases.
 
     Two nodes that take over from each other must agree on that time even if they have lost contact during a change.
+    Under ``gateway``, their heartbeats carry the TTL, so they need no agreement in advance.
     """
-    return policy in _TAKEOVER_TTLS
+    return policy in ("arbiter", "alone-allowed")
 
 
 def detection_seconds(timing: Timing, policy: str = "") -> float:
     """Return the time without heartbeats after which a node is lost, or after which its peer begins to take over."""
-    return _TAKEOVER_TTLS[policy] * timing.ttl if has_fixed_detection(policy) else timing.suspicion_timeout
-
-
-def check_detection_unchanged(detection: Detection, initial: Timing, policy: str) -> None:
-    """Raise :class:`InvalidTiming` if two nodes whose node.yaml has the timing ``initial`` would ignore the setting."""
-    if has_fixed_detection(policy) and not detection.matches(current := detection_seconds(initial, policy)):
-        raise InvalidTiming(
-            msg(
-                "detection.fixed_on_two_nodes",
-                "under the policy {policy}, node.yaml sets the detection time, which is {current}; to use "
-                "{detection}, first set timing.ttl to {ttl} on both nodes (see 'hasys docs failure-detection')",
-                policy=policy,
-                current=format_seconds(current),
-                detection=str(detection),
-                ttl=format_seconds(round(detection.seconds / _TAKEOVER_TTLS[policy], 4)),
-            ),
-            "detection",
-        )
+    return _TAKEOVER_TTLS[policy] * timing.ttl if policy in _TAKEOVER_TTLS else timing.suspicion_timeout

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
+from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
@@ -21,7 +22,7 @@ from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.conversion.records import set_fields
 from hasys.model import cluster_level
-from hasys.model.detection import detection_seconds, has_fixed_detection
+from hasys.model.detection import detection_seconds, needs_agreed_ttl
 from hasys.model.timing import Timing
 from hasys.store import cluster_policy
 from hasys.store.leader.decision_writer import cluster_event
@@ -159,10 +160,10 @@ def _build_cluster_status_command(cluster: pb.Cluster, **values: Any) -> store_p
 
 def detection_time(config: NodeConfig, machine: ClusterStateMachine) -> float:
     """Return the detection time that is in effect, in seconds."""
-    policy = cluster_policy.current_record(machine, config).mode.policy
-    is_fixed = has_fixed_detection(policy)
-    timing = config.initial_cluster_timing() if is_fixed else current_timing(config, machine)[0]
-    return detection_seconds(timing, policy)
+    mode, timing = cluster_policy.current_record(machine, config).mode, current_timing(config, machine)[0]
+    if needs_agreed_ttl(mode.policy):
+        timing = replace(timing, ttl=mode.ttl or config.initial_cluster_timing().ttl)
+    return detection_seconds(timing, mode.policy)
 
 
 def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Timing, float]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 
 from hasys.api.schema.kinds import copy_object, wrap
 from hasys.config import ARBITER, Member, NodeConfig
@@ -137,6 +138,8 @@ def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Col
         goal = msg("policy_change.adding", "adding {node} as the third voter", node=third)
     elif is_member:
         goal = msg("policy_change.removing", "removing {node}, then policy {policy}", node=third, policy=str(target))
+    elif record.origin is not None and record.origin != target == replace(record.origin, ttl=target.ttl):
+        goal = msg("policy_change.changing_detection", "changing the detection time")
     else:
         goal = msg("policy_change.changing", "changing to policy {policy}", policy=str(target))
     waits = describe_awaited_nodes(record, pair_of(record, members).intersection(voters))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import PolicyRecord
 from hasys.v1 import objects_pb2 as pb
@@ -11,11 +12,17 @@ _OPTIONAL_MODES = ("previous", "target", "origin")
 
 
 def mode_of(message: pb.PolicyMode) -> Mode:
-    return Mode(message.policy, message.stage, dict(message.settings), message.sealed_files)
+    return Mode(message.policy, message.stage, dict(message.settings), message.sealed_files, seconds(message.ttl))
 
 
 def mode_message(mode: Mode) -> pb.PolicyMode:
-    return pb.PolicyMode(policy=mode.policy, stage=mode.stage, settings=mode.settings, sealed_files=mode.sealed_files)
+    return pb.PolicyMode(
+        policy=mode.policy,
+        stage=mode.stage,
+        settings=mode.settings,
+        sealed_files=mode.sealed_files,
+        ttl=duration(mode.ttl) if mode.ttl else None,
+    )
 
 
 def policy_record_of(cluster: pb.Cluster | None) -> PolicyRecord | None:

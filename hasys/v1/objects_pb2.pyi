@@ -7050,6 +7050,7 @@ class PolicyMode(_message.Message):
     STAGE_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     SEALED_FILES_FIELD_NUMBER: _builtins.int
+    TTL_FIELD_NUMBER: _builtins.int
     policy: _builtins.str
     """The two-node policy. If empty, a majority decides."""
     stage: _builtins.str
@@ -7060,6 +7061,10 @@ class PolicyMode(_message.Message):
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Fields of node.yaml, such as `arbiter`. If empty, each node's own file applies."""
 
+    @_builtins.property
+    def ttl(self) -> _duration_pb2.Duration:
+        """The TTL from which the nodes derive the time of a takeover. If absent, that of node.yaml applies. From cluster level 34."""
+
     def __init__(
         self,
         *,
@@ -7067,10 +7072,11 @@ class PolicyMode(_message.Message):
         stage: _builtins.str = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         sealed_files: _builtins.str = ...,
+        ttl: _duration_pb2.Duration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ttl", b"ttl"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "sealed_files", b"sealed_files", "settings", b"settings", "stage", b"stage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "sealed_files", b"sealed_files", "settings", b"settings", "stage", b"stage", "ttl", b"ttl"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

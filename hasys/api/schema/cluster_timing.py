@@ -12,15 +12,15 @@ from hasys.api.schema.protobuf_time_conversion import (
     timing_to_proto,
 )
 from hasys.model.coded_messages import msg
-from hasys.model.detection import DERIVED_FIELDS, check_detection_unchanged
-from hasys.model.timing import InvalidTiming, Timing
+from hasys.model.detection import DERIVED_FIELDS
+from hasys.model.timing import InvalidTiming
 from hasys.v1 import objects_pb2 as pb
 
 
-def complete_timing(cluster: pb.Cluster, stored: pb.Cluster | None, policy: str, initial: Timing | None) -> None:
+def complete_timing(cluster: pb.Cluster, stored: pb.Cluster | None, policy: str) -> None:
     """Write every timing value into the spec, so that members that do not know ``detection`` use the same values.
 
-    ``initial`` is the timing in node.yaml. Raise :class:`Invalid` if ``detection`` cannot take effect.
+    Raise :class:`Invalid` if ``detection`` cannot take effect.
     """
     spec, before = cluster.spec, stored.spec if stored is not None else None
     detection = detection_of(spec)
@@ -32,8 +32,6 @@ def complete_timing(cluster: pb.Cluster, stored: pb.Cluster | None, policy: str,
     ref = Ref("Cluster", "", cluster.metadata.name)
     try:
         timing = timing_to_proto(requested_timing(spec, policy))
-        if initial is not None:
-            check_detection_unchanged(detection, initial, policy)
     except InvalidTiming as error:
         raise Invalid([Fault(ref, f"spec.{error.field}", str(error))]) from None
     faults = [

@@ -80,7 +80,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
         "name id group command remedy host since interrupted expiry", administrators="undo"
     ),
     "PolicyRecord": Fields("mode step previous target origin member confirmed absent pair", shared_text="obstacles"),
-    "PolicyMode": Fields("policy stage", all_groups="settings", administrators="sealed_files"),
+    "PolicyMode": Fields("policy stage ttl", all_groups="settings", administrators="sealed_files"),
     # The parts of a group that cover several groups
     "Adoption": Fields(
         "product phase since nodes completed attempt",
@@ -188,6 +188,7 @@ PUBLIC_MESSAGES: Mapping[str, str] = {
         "node_condition.shutting_down", "node_condition.store_unreachable", "node_status.mtu_mismatch",
         "node_status.no_leader", "node_status.open_firewall", "node_status.unreachable_from",
         "placement.node_restarted", "policy_change.adding", "policy_change.changing", "policy_change.removing",
+        "policy_change.changing_detection",
         "policy_change.waiting_for_join", "policy_change.waiting_for_node", "policy_change.waiting_for_node_because",
         "last_node.active", "last_node.awaits_node", "last_node.disabled", "last_node.entering", "last_node.leaving",
         "last_node.needs_three_voters", "last_node.unavailable",

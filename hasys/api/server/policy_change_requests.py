@@ -12,12 +12,14 @@ from dataclasses import replace
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.quorum_mode_restrictions import check_replica_commands, check_two_node_replication
+from hasys.api.server.ttl_changes import ttl_for_mode
 from hasys.config import SAFE, Member, NodeConfig
 from hasys.config.node_yaml_parser import check_mode
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
+from hasys.model.detection import needs_agreed_ttl
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.store import cluster_policy, last_node
 from hasys.store.state_machine import ClusterStateMachine
@@ -146,7 +148,20 @@ class PolicyChangePlanner:
         except ConfigRefused as e:
             raise Invalid((), str(e)) from None
         self._check_objects(mode.policy)
-        return mode
+        return replace(mode, ttl=self._choose_ttl(mode.policy))
+
+    def _choose_ttl(self, policy: str) -> float:
+        """Return the :attr:`Mode.ttl` with which a new policy keeps the TTL that is in effect."""
+        cluster, present = self._machine.cluster(), self.record.lasting_mode
+        if (
+            not needs_agreed_ttl(policy)
+            or cluster is None
+            or self._machine.cluster_level < cluster_level.ONLINE_SETTINGS
+        ):
+            return 0.0
+        if needs_agreed_ttl(present.policy):
+            return present.ttl
+        return ttl_for_mode(cluster.spec, self._config.initial_cluster_timing())
 
     def _check_objects(self, policy: str) -> None:
         objects = [obj for kind in ("Group", *RESOURCES) for obj in self._machine.list(kind)]

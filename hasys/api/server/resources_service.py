@@ -34,6 +34,7 @@ from hasys.api.server.promotion_updates import plan_promotion_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
 from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
+from hasys.api.server.ttl_changes import add_ttl_change
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model import cluster_level, compat
@@ -212,18 +213,19 @@ class ResourcesService:
                     resource, None if before is None else unwrap_resource(before), self._machine.cluster_level
                 )
             if obj.HasField("cluster"):
-                complete_timing(obj.cluster, self._machine.cluster(), self._policy.mode.policy, self._initial_timing)
+                complete_timing(obj.cluster, self._machine.cluster(), self._policy.lasting_mode.policy)
                 last_node.keep_stored_setting(obj.cluster, self._machine.cluster())
         if unreported := nodes_missing_interface_report(request.objects, self._machine, self._metrics):
             await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
         if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):
             raise Invalid(faults)
         response, mutations = self._plan_apply(request)
-        if request.dry_run or not mutations:
+        writes = add_ttl_change(mutations, request.objects, self._machine, self._policy, self._initial_timing)
+        if request.dry_run or not writes:
             response.resource_version = self._machine.revision
         else:
             audit_events = await audit_event_mutations(mutations, self._machine, call.caller.actor, self._writer.name)
-            response.resource_version = await self._writer.write(call, [*mutations, *audit_events])
+            response.resource_version = await self._writer.write(call, [*writes, *audit_events])
         return response
 
     def _already_applied_version(self, call: CallContext) -> int | None:

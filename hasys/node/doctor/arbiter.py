@@ -52,7 +52,7 @@ class ProbeResult:
 
 
 def lock_lifetime_of(config: NodeConfig) -> float:
-    return LOCK_LIFETIME_TTLS * config.initial_cluster_timing().ttl
+    return LOCK_LIFETIME_TTLS * config.policy_ttl
 
 
 def call_with_timeout(name: str, function: Callable[[], ResultT], timeout: float = TIMEOUT_SECONDS) -> ResultT:

@@ -226,6 +226,7 @@ class PolicyChangeSimulation(ArbiterSimulation):
         return self.components.holder(
             "sim", node, self.voters, self.timing, boot, lambda: rng.getrandbits(64), restored, remaining,
             tokens={**self.disks[node], **run.tokens}, taken_over=run.taken_over, policy=mode.policy, stage=mode.stage,
+            policy_ttl=mode.ttl,
         )  # fmt: skip
 
     def start_guard(self, name: str, *, wiped: bool) -> None:

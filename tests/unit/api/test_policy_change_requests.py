@@ -17,6 +17,7 @@ from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
 from hasys.model.cluster_level import POLICY_CHANGES, SURVIVOR
 from hasys.model.errors import Refused
+from hasys.model.timing import PROFILES
 from hasys.store import cluster_policy
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
@@ -36,7 +37,12 @@ def log_with(record: PolicyRecord, level: int = POLICY_CHANGES) -> CommandLog:
 
 
 def planner(state: PolicyRecord | CommandLog, *members: Member, learners: tuple[str, ...] = ()) -> PolicyChangePlanner:
-    config = cast(NodeConfig, SimpleNamespace(initial_policy="", policy_step=(0, 0), etcd=None, me=N1))
+    config = cast(
+        NodeConfig,
+        SimpleNamespace(
+            initial_policy="", policy_step=(0, 0), etcd=None, me=N1, initial_cluster_timing=lambda: PROFILES["default"]
+        ),
+    )
     return PolicyChangePlanner(
         config, (log_with(state) if isinstance(state, PolicyRecord) else state).machine, members, learners
     )

@@ -14,7 +14,7 @@ from hasys.cli.output.cluster_status_tables import format_detection
 from hasys.config import POLICIES
 from hasys.lease.holder import LeaseHolder
 from hasys.model.detection import Detection, detection_seconds
-from hasys.model.timing import PROFILES, InvalidTiming, Timing
+from hasys.model.timing import PROFILES, InvalidTiming
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -30,10 +30,8 @@ def cluster_with(detection: Detection | None, profile: str = "default", **timing
     return pb.Cluster(metadata=pb.Metadata(name="c"), spec=spec)
 
 
-def applied(
-    cluster: pb.Cluster, stored: pb.Cluster | None = None, policy: str = "", initial: Timing = PROFILES["default"]
-) -> pb.Cluster:
-    complete_timing(cluster, stored, policy, initial)
+def applied(cluster: pb.Cluster, stored: pb.Cluster | None = None, policy: str = "") -> pb.Cluster:
+    complete_timing(cluster, stored, policy)
     return cluster
 
 
@@ -119,15 +117,6 @@ def test_timing_value_that_contradicts_detection_is_refused() -> None:
     (fault,) = refused.value.faults
     assert fault.field == "spec.timing.ttl"
     assert has_message(fault.message, "detection.contradicts_timing")
-
-
-def test_two_nodes_accept_only_the_detection_time_of_their_node_yaml() -> None:
-    initial = Detection(1, 10).derive_timing(PROFILES["default"], "arbiter")
-    assert timing_of(applied(cluster_with(Detection(2, 5)), None, "arbiter", initial).spec).ttl == 2
-    with pytest.raises(Invalid) as refused:
-        applied(cluster_with(Detection(1, 15)), None, "arbiter", initial)
-    assert has_message(refused.value.faults[0].message, "detection.fixed_on_two_nodes", current="10s", ttl="3s")
-    applied(cluster_with(Detection(1, 15)), None, "safe", initial)
 
 
 def test_status_shows_the_time_in_effect_if_it_is_not_the_configured_one() -> None:

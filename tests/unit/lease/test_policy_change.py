@@ -127,6 +127,15 @@ def test_new_arbiter_is_written_with_the_present_key_generation() -> None:
     assert holder.claim_table.key_generation == 2
 
 
+def test_token_never_outlasts_the_wait_of_the_peer_after_the_ttl_was_lowered() -> None:
+    holder = holder_with_token(SAFE_MODE, until=10)
+    holder.ttl = 12  # The longest TTL that was ever granted.
+    holder.set_mode(Mode("alone-allowed", DISARMED, ttl=0.5), 9)
+    holder.self_renew(9)
+    assert holder.isolation_timeout == 5
+    assert 10 < holder.held_groups()["web"].until < 9 + holder.isolation_timeout
+
+
 def test_takeover_keeps_its_policy_and_a_disarmed_node_starts_none() -> None:
     holder = holder_with_token(Mode("alone-allowed"), until=10)
     holder.take_over("db", 1, 9)
