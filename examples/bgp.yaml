@@ -1,5 +1,5 @@
 # A group whose nodes are in different subnets. The Active announces the addresses through its own BIRD or FRR.
-# Configure the daemon first; see `hasys docs bgp`.
+# Configure the daemon first; see `hasys help bgp`.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: portal}

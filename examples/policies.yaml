@@ -5,7 +5,7 @@ metadata: {name: orders}
 spec:
   nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]     # Prefer n1, even if both nodes boot together.
   failover:
-    mode: Auto                                                    # Or Manual. "hasys pause orders" suspends it.
+    mode: Auto                                                    # Or Manual. "hasys maintenance on orders --failover-only" suspends it.
     gates: [replica, local-disk, may-serve]                       # Each must pass before a node may take the group.
     limit: {failovers: 3, within: 10m, quiet: 1h}                 # Then Blocked, until an operator acts or 1h is quiet.
     failback: {quiet: 30m}                                        # Return to n1 once it has been healthy for 30m.

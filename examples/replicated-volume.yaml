@@ -1,4 +1,4 @@
-# MariaDB on a volume that DRBD replicates between two nodes, without shared storage. "hasys volume create" and "hasys
+# MariaDB on a volume that DRBD replicates between two nodes, without shared storage. "hasys data volume create" and "hasys
 # new mariadb" create the volume, the database and their objects. This file shows such a group in full.
 apiVersion: hasys/v1
 kind: Group

@@ -1,4 +1,4 @@
-# A web page behind a virtual IP, with a monitor that detects the first response after a failover. `hasys history page`
+# A web page behind a virtual IP, with a monitor that detects the first response after a failover. `hasys events --history page`
 # shows the timeline. Configure the export of metrics in node.yaml on each node (see docs/guides/monitoring.md):
 #   telemetry:
 #     prometheus: {port: 7414}

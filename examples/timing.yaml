@@ -3,7 +3,7 @@
 # are refused with an error that shows both.
 apiVersion: hasys/v1
 kind: Cluster
-metadata: {name: demo}                 # The name of this cluster. See "hasys get clusters".
+metadata: {name: demo}                 # The name of this cluster. See "hasys config get clusters".
 spec:
   profile: default                     # Or fast, fastest or wan. The profile supplies every omitted value.
   timing: {ttl: 1.2s}                  # A node that is unreachable for this long loses its lease.

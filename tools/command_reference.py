@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import click
 
 from hasys.cli import witness
-from hasys.cli.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from hasys.cli.help_format import examples_of, wrap_example
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import COMMANDS, app
+from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from tools.markdown_text import table, to_markdown
 
 

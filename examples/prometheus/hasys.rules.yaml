@@ -27,7 +27,7 @@ groups:
         expr: max by (job, group) (hasys_group_paused) == 1
         for: 4h
         labels: {severity: warning}
-        annotations: {summary: "Automatic failover of {{ $labels.group }} is paused; run 'hasys resume {{ $labels.group }}'"}
+        annotations: {summary: "Automatic failover of {{ $labels.group }} is paused; run 'hasys maintenance off {{ $labels.group }}'"}
       - alert: HasysInMaintenance
         expr: max by (job, group) (hasys_group_maintenance) == 1
         for: 4h
@@ -50,7 +50,7 @@ groups:
           unless max by (job, group, directory, node) (hasys_copy_age_seconds) < 600
         for: 15m
         labels: {severity: warning}
-        annotations: {summary: "The replica of {{ $labels.directory }} on {{ $labels.node }} is out of sync; run 'hasys directory status'"}
+        annotations: {summary: "The replica of {{ $labels.directory }} on {{ $labels.node }} is out of sync; run 'hasys data status'"}
       - alert: HasysWalArchiveFailing
         expr: min by (job, group, database, node) (hasys_postgresql_archiver_ok) == 0
         for: 5m
@@ -64,4 +64,4 @@ groups:
       - alert: HasysFailedOver
         expr: max by (job, what) (increase(hasys_failover_duration_seconds_count{what="failover"}[10m])) > 0
         labels: {severity: info}
-        annotations: {summary: "A group has failed over; run 'hasys history'"}
+        annotations: {summary: "A group has failed over; run 'hasys events --history'"}

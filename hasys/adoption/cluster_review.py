@@ -39,8 +39,8 @@ def review_plan(plan: AdoptionPlan, policy: str, sites: Mapping[str, str], fenci
             msg(
                 "adoption.backup_script_with_safe",
                 "a notify script runs for BACKUP, and the two-node policy safe never promotes a BACKUP, so a MASTER "
-                "that restarts empty could erase its replica; add a witness or choose another policy (see 'hasys docs "
-                "two-nodes')",
+                "that restarts empty could erase its replica; add a witness or choose another policy (see 'hasys "
+                "help two-nodes')",
             )
         )
     for obj in _select(plan, "Fencing"):
@@ -70,7 +70,7 @@ def _describe_policy(plan: AdoptionPlan, policy: str) -> Iterator[str]:
         yield msg(
             "adoption.policy_safe",
             "under the two-node policy safe, the service will NO LONGER fail over automatically when its node is "
-            "lost; add a witness or choose another policy (see 'hasys docs two-nodes')",
+            "lost; add a witness or choose another policy (see 'hasys help two-nodes')",
         )
     elif policy == ALONE_ALLOWED:
         yield msg(
@@ -94,7 +94,7 @@ def _describe_sites(plan: AdoptionPlan, sites: Mapping[str, str]) -> Iterator[st
             yield msg(
                 "adoption.other_site",
                 "{group} also has nodes at another site ({names}), and by default fails over automatically only "
-                "within the primary site (see 'hasys docs disaster-recovery')",
+                "within the primary site (see 'hasys help disaster-recovery')",
                 group=name,
                 names=", ".join(remote),
             )

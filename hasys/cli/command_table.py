@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.cli.former_names import FORMER_COMMANDS
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, LazyCommand
 from hasys.model.coded_messages import msg
+from hasys.model.former_names import FORMER_COMMANDS
 
 _START = msg("help_section.start", "Set up")
 _INSPECT = msg("help_section.inspect", "Inspect")

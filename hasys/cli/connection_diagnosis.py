@@ -27,7 +27,7 @@ def diagnose_unreachable(context: Context) -> str:
     if expiry_date:
         return msg(
             "cli_connection.certificate_expired",
-            "the certificate {certificate} expired on {expiry_date}; run 'hasys cert renew {directory}'",
+            "the certificate {certificate} expired on {expiry_date}; run 'hasys cluster cert renew {directory}'",
             certificate=context.certificate,
             expiry_date=expiry_date,
             directory=shell_word(context.certificate.parent),

@@ -23,7 +23,7 @@ def format_warning(group: str, node: str, summary: str) -> str:
     """Return the warning about moving a group to a node that differs."""
     return msg(
         "cli_move.differences",
-        "warning: {group} may not work on {node}: {summary}; see 'hasys diff {group}'",
+        "warning: {group} may not work on {node}: {summary}; see 'hasys doctor diff {group}'",
         group=group,
         node=node,
         summary=summary,

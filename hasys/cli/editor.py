@@ -31,8 +31,8 @@ def run_editor(path: Path) -> None:
             raise Refused(
                 msg(
                     "cli_editor.no_terminal",
-                    "the editor {editor} needs a terminal; connect with 'ssh -t', or use 'hasys get -o yaml' and "
-                    "'hasys apply -f'",
+                    "the editor {editor} needs a terminal; connect with 'ssh -t', or use 'hasys config get -o yaml' "
+                    "and 'hasys apply -f'",
                     editor=program,
                 )
             )

@@ -8,10 +8,10 @@ from collections.abc import Iterable
 import click
 
 from hasys.cli.examples import EXAMPLES
-from hasys.cli.former_names import current_spelling
 from hasys.cli.output.markdown import wrap_text
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
+from hasys.model.former_names import current_spelling
 
 _EXAMPLE_WIDTH = 76
 """The width of an example that, with its indentation and a backslash, fits a terminal of 80 columns."""

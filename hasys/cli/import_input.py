@@ -1,4 +1,4 @@
-"""Read the input of ``hasys import``, and choose or check the importer from its content."""
+"""Read the input of ``hasys config import``, and choose or check the importer from its content."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def _read_text(name: str, file: BinaryIO) -> ImportInput:
 
 
 def read_own_input(argument: str) -> ImportInput:
-    """Return the input of the current ``hasys import`` command. Raise ``Refused`` if it is for another one."""
+    """Return the input of the current ``hasys config import`` command. Raise ``Refused`` if it is for another one."""
     ctx = click.get_current_context()
     source = read_input(ctx, argument)
     products = source.products
@@ -89,7 +89,7 @@ def read_own_input(argument: str) -> ImportInput:
         raise Refused(
             msg(
                 "cli_import.other_product",
-                "{name} looks like the configuration of another product; use 'hasys import {product}'",
+                "{name} looks like the configuration of another product; use 'hasys config import {product}'",
                 name=source.name,
                 product=products[0],
             )
@@ -133,8 +133,8 @@ class DetectingGroup(click.Group):
             raise Refused(
                 msg(
                     "cli_import.undetected",
-                    "cannot tell which product {name} belongs to; name it, as in 'hasys import PRODUCT {argument}', "
-                    "with one of {products}",
+                    "cannot tell which product {name} belongs to; name it, as in 'hasys config import PRODUCT "
+                    "{argument}', with one of {products}",
                     name=source.name,
                     argument=operand,
                     products=", ".join(products or sorted(self.commands)),

@@ -286,7 +286,7 @@ def _prompt_two_node_policy(default: str) -> str:
                 "  ",
                 name,
                 ": ",
-                _POLICY_SUMMARIES.get(name) or msg("init_prompt.policy_see_docs", "see 'hasys docs two-nodes'"),
+                _POLICY_SUMMARIES.get(name) or msg("init_prompt.policy_see_docs", "see 'hasys help two-nodes'"),
             )
         )
     policy = click.prompt(
@@ -311,7 +311,7 @@ def _prompt_arbiter(policy: str) -> ArbiterOptions:
     print_message(
         msg(
             "init_prompt.arbiter_requirements",
-            "Both nodes must reach one shared disk, NFS or SMB share, or S3 bucket ('hasys docs arbiter').",
+            "Both nodes must reach one shared disk, NFS or SMB share, or S3 bucket ('hasys help arbiter').",
         )
     )
     location = _prompt_until_valid(

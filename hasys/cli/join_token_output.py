@@ -10,8 +10,8 @@ import click
 
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
-from hasys.cli.former_names import renamed_option
 from hasys.cli.output_translation import echo
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.task_states import JOIN_FILE_VARIABLE
 from hasys.util.files import replace_file

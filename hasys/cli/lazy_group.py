@@ -13,11 +13,12 @@ from typing import Any, NoReturn
 import click
 
 from hasys.cli import exit_codes, platform_support
-from hasys.cli.former_names import accepted_spellings, current_spelling
 from hasys.cli.help_format import add_examples_to_help, write_paragraph, write_rows
 from hasys.cli.output_translation import translate
+from hasys.cli.renamed_options import accepted_spellings
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.model.former_names import current_spelling
 from hasys.portable import IS_WINDOWS, needs_linux
 
 ADVANCED = msg("help_section.advanced", "Advanced commands")

@@ -70,6 +70,6 @@ def warn_about_admin_ceiling() -> None:
         msg(
             "cli_manager.admin_warning",
             "With the ceiling admin, the manager's machine and its administrators can run commands as root on every "
-            "node. With a lower ceiling, root confirms each such change on a node with 'hasys approve'.",
+            "node. With a lower ceiling, root confirms each such change on a node with 'hasys manager approve'.",
         )
     )

@@ -11,7 +11,7 @@ import click
 
 from hasys.api.schema.kinds import find_kind, metadata
 from hasys.cli.cluster_context_selection import CommandFunction
-from hasys.cli.former_names import renamed_option
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 

@@ -10,7 +10,7 @@ import time
 
 import click
 
-from hasys.cli.former_names import current_spelling
+from hasys.model.former_names import current_spelling
 from hasys.portable import IS_WINDOWS, needs_linux
 
 WINDOWS_MODULES = dict.fromkeys(("join", "install"), "hasys.cli.commands.windows_witness")

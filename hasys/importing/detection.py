@@ -63,7 +63,7 @@ def explain_unsupported_format(text: str) -> str:
         return msg(
             "importer.heartbeat",
             "this looks like haresources or ha.cf of Heartbeat, which hasys cannot import; set up each service with "
-            "'hasys protect' instead (see 'hasys docs protect-a-service')",
+            "'hasys protect' instead (see 'hasys help protect-a-service')",
         )
     return ""
 

@@ -84,7 +84,7 @@ def explain_handover(group: str, product: str, phase: AdoptionPhase, pending: Se
     if phase is P.REVERTED:
         return msg(
             "adoption.handed_back",
-            "{product} runs the service; 'hasys delete group {group}' removes the group without affecting it",
+            "{product} runs the service; 'hasys config delete group {group}' removes the group without affecting it",
             group=group,
             product=product,
         )

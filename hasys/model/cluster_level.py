@@ -117,8 +117,8 @@ def upgrade_required_message(feature: str, level: int) -> str:
     """Return the message that tells a user that a feature is unavailable until the upgrade is complete."""
     return msg(
         "cluster_level.unsupported",
-        "{feature} requires cluster level {level}, which not every member supports yet; finish the upgrade "
-        "first (see 'hasys docs upgrade')",
+        "{feature} requires cluster level {level}, which not every member supports yet; finish the upgrade first "
+        "(see 'hasys help --manual upgrade')",
         feature=feature,
         level=level,
     )

@@ -229,7 +229,7 @@ def no_common_directory_error(group: str) -> Refused:
     return Refused(
         msg(
             "data_restore.no_common_directory",
-            "this backup has none of the directories of {group}; copy its files elsewhere with --out",
+            "this backup has none of the directories of {group}; copy its files elsewhere with --save-to",
             group=group,
         )
     )
@@ -239,7 +239,7 @@ def not_mounted_error(group: str, node: str) -> Refused:
     return Refused(
         msg(
             "data_restore.not_mounted",
-            "{group} is not running on {node}; start it, restore the whole group, or use --out",
+            "{group} is not running on {node}; start it, restore the whole group, or use --save-to",
             node=node,
             group=group,
         )

@@ -196,7 +196,7 @@ def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:
         return Assessment(message, node == standby.node)
     message = msg(
         "difference.job_differs",
-        "the job on {standby} is not the one on {active}; 'hasys diff {group} --fix' copies it from {active}",
+        "the job on {standby} is not the one on {active}; 'hasys doctor diff {group} --fix' copies it from {active}",
         standby=standby.node,
         active=active.node,
         group=group,

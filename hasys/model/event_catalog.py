@@ -64,8 +64,8 @@ _REASONS = (
         "FailoverStarted", W, "{group} is failing over from {previous} to {node}: {cause}",
         meaning="The Active was lost, fenced the group, or is cut off from its clients. The group starts on another "
         "node as soon as possible.",
-        advice="Find out why the previous node was lost or gave up the group. `hasys history GROUP` shows the steps of "
-        "the failover.",
+        advice="Find out why the previous node was lost or gave up the group. `hasys events --history GROUP` shows "
+        "the steps of the failover.",
         measures="how long the cause had lasted when the decision was made; 0 for a command",
     ),
     EventReason(
@@ -146,7 +146,7 @@ _REASONS = (
         "StandbyDiffers", W, "{group} may not work on another node as it does on {node}: {cause}",
         meaning="A node differs from the Active in something that the service needs, such as a package or a "
         "configuration file. An automatic failover still takes place.",
-        advice="Run `hasys diff GROUP`. Make the nodes equal, or accept the difference if it is intended.",
+        advice="Run `hasys doctor diff GROUP`. Make the nodes equal, or accept the difference if it is intended.",
     ),
     EventReason(
         "StandbyMatches", N, "the nodes of {group} no longer differ in a way that would break the service",
@@ -193,7 +193,7 @@ _REASONS = (
     EventReason(
         "GroupPaused", N, "{group}: automatic failover is paused",
         meaning="The group does not move automatically until it is resumed.",
-        advice="Run `hasys resume GROUP` when the maintenance is finished.",
+        advice="Run `hasys maintenance off GROUP --failover-only` when the maintenance is finished.",
     ),
     EventReason(
         "GroupResumed", N, "{group}: automatic failover is resumed",
@@ -201,11 +201,11 @@ _REASONS = (
     ),
     EventReason(
         "GroupAdopted", N, "{group} was taken over from {product}",
-        meaning="`hasys adopt` has finished, or a reversal was abandoned. The other product is stopped.",
+        meaning="`hasys protect --from` has finished, or a reversal was abandoned. The other product is stopped.",
     ),
     EventReason(
         "ReversalStarted", N, "{group} is being handed back to {product}",
-        meaning="A user ran `hasys adopt --revert`. The service keeps running.",
+        meaning="A user ran `hasys protect --from --undo`. The service keeps running.",
     ),
     EventReason(
         "GroupHandedBack", N, "{product} manages the service of {group} again",
@@ -213,7 +213,7 @@ _REASONS = (
     ),
     EventReason(
         "AdoptionAbandoned", W, "the handover of {group} between {product} and hasys was abandoned: {cause}",
-        meaning="The service stays with the manager that it had before `hasys adopt` was run.",
+        meaning="The service stays with the manager that it had before `hasys protect --from` was run.",
         advice="Remove the cause, and run the same command again.",
     ),
     EventReason(
@@ -316,7 +316,7 @@ _REASONS = (
     EventReason(
         "NodeDrained", N, "{node} is drained and takes no groups: {cause}",
         meaning="An operator drained the node, or it is shutting down gracefully.",
-        advice="Run `hasys undrain NODE` when the maintenance is finished.",
+        advice="Run `hasys maintenance off NODE --evacuate` when the maintenance is finished.",
     ),
     EventReason(
         "NodeUndrained", N, "{node} can take groups again: {cause}",
@@ -396,7 +396,7 @@ _REASONS = (
     ),
     EventReason(
         "SiteMoved", N, "the cluster is switching over to another site, with {node} as leader: {cause}",
-        meaning="This is the last event that the previous site records during `hasys site move`.",
+        meaning="This is the last event that the previous site records during `hasys cluster site move`.",
     ),
     EventReason(
         "LevelRaised", N, "cluster {name}: every member supports level {level}; its features are now available",
@@ -414,7 +414,7 @@ _REASONS = (
     ),
     EventReason(
         "PeerReplaced", N, "{node} is replaced by a new machine at {address}; its previous keys are revoked",
-        meaning="An operator ran `hasys member replace` on the surviving node of a two-node cluster.",
+        meaning="An operator ran `hasys node replace` on the surviving node of a two-node cluster.",
     ),
     EventReason(
         "PolicyChangeStarted", N, "{actor} requested the policy {policy} for cluster {name}",
@@ -429,7 +429,7 @@ _REASONS = (
         "LastNodeModeStarted", N, "cluster {name} is in the last-node mode, because {node} is absent",
         meaning="One of three voters has been absent for a minute. A node keeps its groups if the other member fails "
         "too, but no group fails over.",
-        no_advice="Repair the absent member, or run `hasys member replace`.",
+        no_advice="Repair the absent member, or run `hasys node replace`.",
     ),
     EventReason(
         "LastNodeModeEnded", N, "cluster {name} has left the last-node mode",
@@ -444,7 +444,7 @@ _REASONS = (
         "ObjectChanged", N, "{actor} changed {object}: {cause}",
         meaning="The message lists each changed field with its old and new value. For environment variables it lists "
         "only the names.",
-        no_advice="Nothing. To undo the change, pipe `hasys get KIND/NAME --previous` into `hasys apply -f -`.",
+        no_advice="Nothing. To undo the change, pipe `hasys config get KIND/NAME --previous` into `hasys apply -f -`.",
     ),
     EventReason(
         "ObjectDeleted", N, "{actor} deleted {object}",
@@ -490,7 +490,7 @@ _REASONS = (
     EventReason(
         "MigrationFailed", W, "{resource} could not migrate from {node}: {cause}",
         meaning="The move continues, but it interrupts the application for longer or restarts it.",
-        advice="Correct the cause before the next planned move. See `hasys docs kvm`.",
+        advice="Correct the cause before the next planned move. See `hasys help kvm`.",
         measures="the duration of the attempt",
     ),
     EventReason(
@@ -573,7 +573,8 @@ _REASONS = (
         "AgentCommandRefused", W, "the resource agent of {resource} on {node} was refused a command: {cause}",
         meaning="The agent of a promotable OCF resource called a command of Pacemaker in a way that hasys does not "
         "support, or exceeded the limits on attributes.",
-        advice="Compare the call with the commands in 'hasys docs ocf-promotable'. The agent may not work with hasys.",
+        advice="Compare the call with the commands in 'hasys help ocf-promotable'. The agent may not work with "
+        "hasys.",
     ),
     EventReason(
         "PoolerResumed", N, "{resource} on {node}: {cause}",
@@ -596,27 +597,28 @@ _REASONS = (
         "FilesSetAside", W, "{resource}: {node} had diverging files, which are preserved in {cause}",
         meaning="A resync had to replace files that only this replica had, for example after a split brain. The node "
         "quarantined them.",
-        advice="On that node, run `hasys quarantine list`, export the files that you need, then delete the entry.",
+        advice="On that node, run `hasys data quarantine list`, export the files that you need, then delete the "
+        "entry.",
     ),
     EventReason(
         "WritesDiverged", C, "{resource}: the replica on {node} has diverged: {cause}",
         meaning="In a cluster of two nodes, this node acknowledged writes alone, and the group now continues with the "
         "other node's replica. The cause is a split brain or a forced failover. Clients no longer see those writes.",
-        advice="On that node, run `hasys quarantine list`, and merge the data that you need. If no operator forced a "
-        "failover, find out why both nodes served.",
+        advice="On that node, run `hasys data quarantine list`, and merge the data that you need. If no operator "
+        "forced a failover, find out why both nodes served.",
     ),
     EventReason(
         "ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}",
         meaning="Files of a replicated directory changed while hasys was not running on the node, or hasys cannot "
         "rule that out. The replica is compared in full, and files that differ are quarantined.",
-        advice="Find the program that writes there at boot and disable it. `hasys quarantine list` on the node shows "
-        "what it wrote.",
+        advice="Find the program that writes there at boot and disable it. `hasys data quarantine list` on the "
+        "node shows what it wrote.",
     ),
     EventReason(
         "DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}",
         meaning="hasys took data out of use and could not prove that it exists elsewhere, so it kept the data.",
-        advice="On that node, run `hasys quarantine inspect ID`, recover what you need, then run `hasys quarantine "
-        "delete ID`.",
+        advice="On that node, run `hasys data quarantine inspect ID`, recover what you need, then run `hasys data "
+        "quarantine delete ID`.",
     ),
     EventReason(
         "CommitUnconfirmed", W, "{resource} on {node} has visible commits that are not replicated: {cause}",
@@ -628,8 +630,9 @@ _REASONS = (
         "CommitsGivenUp", C, "{group} continues with the replica on {node}: {cause}",
         meaning="An operator ran `hasys failover --force --accept-loss`, or a promotable instance still lagged when "
         "its group had to move. Writes that only the lost replica had are now missing.",
-        advice="When the lost node returns, hasys quarantines its PostgreSQL data and resyncs it; `hasys quarantine "
-        "list` on that node shows the entry. For a replicated volume, run `hasys volume resolve`.",
+        advice="When the lost node returns, hasys quarantines its PostgreSQL data and resyncs it; `hasys data "
+        "quarantine list` on that node shows the entry. For a replicated volume, run `hasys data volume "
+        "resolve`.",
     ),
     EventReason(
         "BackupCompleted", N, "{resource} on {node} completed a backup: {cause}",
@@ -686,9 +689,9 @@ _REASONS = (
     EventReason(
         "AsynchronousFailover", W, "{resource} on {node} took over from an asynchronous primary: {cause}",
         meaning="In asynchronous mode, a failover loses the commits that had not reached a standby.",
-        advice="When the former primary returns, hasys quarantines its data if it has such commits; `hasys quarantine "
-        "list` on that node shows the entry. Among promotable resources, only Redis and MySQL get one, if there is "
-        "ample space.",
+        advice="When the former primary returns, hasys quarantines its data if it has such commits; `hasys data "
+        "quarantine list` on that node shows the entry. Among promotable resources, only Redis and MySQL "
+        "get one, if there is ample space.",
     ),
     EventReason(
         "DataRestored", W, "the directories of {group} were restored on {node}: {cause}",
@@ -890,8 +893,8 @@ _REASONS = (
         "CertificateEnds", W, "the certificate of {node} expires {cause}",
         meaning="Recorded 60, 30, 14, 7, 3, 2 and 1 days before the expiry. The other members reject a member whose "
         "certificate has expired, and all certificates from `hasys init` expire on the same day.",
-        advice="The automatic renewal has failed, and the member's log says why. Run `hasys cert renew --member NODE` "
-        "on the machine with the CA key. No restart is needed.",
+        advice="The automatic renewal has failed, and the member's log says why. Run `hasys cluster cert renew "
+        "--member NODE` on the machine with the CA key. No restart is needed.",
     ),
     EventReason(
         "CertificateRenewed", N, "the certificate of {node} was renewed and is valid until {cause}",
@@ -907,7 +910,7 @@ _REASONS = (
         "DrillFailed", W, "{group} failed to start on {node} in a drill: {cause}",
         meaning="A scheduled [drill](../guides/drills.md) of the group failed. The group keeps serving, but a "
         "failover to that node would fail.",
-        advice="Fix the problem in the message, then run `hasys drill`.",
+        advice="Fix the problem in the message, then run `hasys doctor drill`.",
     ),
     EventReason(
         "GroupBackupCompleted", N, "{node} completed backup {cause} of {group}",
@@ -974,14 +977,14 @@ _REASONS = (
     EventReason(
         "Fenced", W, "{group} was fenced on {node}: {cause}",
         meaning="The guard has stopped all resources of the group.",
-        advice="Run `hasys history GROUP` to see why the node lost the group.",
+        advice="Run `hasys events --history GROUP` to see why the node lost the group.",
     ),
     # Guard events, forwarded by the agent as soon as it can.
     EventReason(
         "GuardFenced", W, "the guard of {node} fenced {group}: {cause}",
         meaning="The guard fenced these groups. The brackets show when each step finished, counted from the start of "
         "the fence.",
-        advice="Run `hasys history GROUP` to see why the node lost the group.",
+        advice="Run `hasys events --history GROUP` to see why the node lost the group.",
     ),
     EventReason(
         "FileSystemStopped", W, "a disk of {group} is still mounted on {node}: {cause}",
@@ -995,8 +998,9 @@ _REASONS = (
         meaning="Under the policy gateway, the nodes reconnected and both were running the group. Either an operator "
         "forced a failover, or both nodes reached the router but not each other. One node stops the group, and its "
         "replicated data goes to the quarantine.",
-        advice="On the node that stopped the group, run `hasys quarantine list`, and merge the data that you need. "
-        "Then check for filters between the nodes, a second router with the same MAC address, or a restored snapshot.",
+        advice="On the node that stopped the group, run `hasys data quarantine list`, and merge the data that you "
+        "need. Then check for filters between the nodes, a second router with the same MAC address, or a "
+        "restored snapshot.",
     ),
     EventReason(
         "NodeFencedItself", W, "{node} fenced itself: {cause}",

@@ -30,6 +30,6 @@ def describe_replaced(node: str) -> str:
     return msg(
         "key_generation.replaced",
         "this machine was {node}, which has been replaced; it runs nothing, and its data is outdated; run 'hasys "
-        "leave' here",
+        "node leave' here",
         node=node,
     )

@@ -30,7 +30,7 @@ def with_rebuild_advice(reason: str, group: str, node: str) -> str:
         return reason
     advice = msg(
         "replica_rebuild.advice",
-        "to replace this replica and quarantine its old data, run 'hasys replica rebuild {group} {node}'",
+        "to replace this replica and quarantine its old data, run 'hasys data rebuild {group} {node}'",
         group=group,
         node=node,
     )

@@ -164,7 +164,9 @@ def describe_interruption(group: str, job: str) -> str:
 
 
 def describe_unknown_job(group: str, job: str) -> str:
-    return msg("jobs.not_in_group", "group {group} has no job {name}; see 'hasys get jobs'", group=group, name=job)
+    return msg(
+        "jobs.not_in_group", "group {group} has no job {name}; see 'hasys config get jobs'", group=group, name=job
+    )
 
 
 def describe_closed_gate(group: str) -> str:

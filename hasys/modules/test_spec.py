@@ -88,7 +88,7 @@ def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
             raise Refused(
                 msg(
                     "module_test_spec.field_missing",
-                    "{source}: {name} is required; see 'hasys docs reference/modules'",
+                    "{source}: {name} is required; see 'hasys help reference/modules'",
                     source=source,
                     name=name,
                 )

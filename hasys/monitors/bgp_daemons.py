@@ -54,7 +54,7 @@ class BgpState:
     def describe_missing_export(self, address: str) -> str:
         return msg(
             "bgp.not_exported",
-            "{daemon} does not announce {address}; check its export filter ('hasys docs bgp')",
+            "{daemon} does not announce {address}; check its export filter ('hasys help bgp')",
             daemon=self.daemon,
             address=address,
         )

@@ -37,7 +37,7 @@ def _explain_failed_proof(group: Group, view: ClusterView) -> str:
         if node in view.nodes and not node_selection.explain_manual_only(node, group, view):
             return msg(
                 "placement.proof_failed",
-                "{cause}; fix that, then run 'hasys drill {group} --on {node}' or switch over",
+                "{cause}; fix that, then run 'hasys doctor drill {group} --node {node}' or switch over",
                 cause=cause,
                 group=group.name,
                 node=node,
@@ -56,7 +56,7 @@ def _explain_differences(group: Group, view: ClusterView) -> str:
         is_usable = node in view.nodes and not node_selection.find_node_obstacle(node, group, view)
         if is_usable and not node_selection.explain_manual_only(node, group, view):
             return msg(
-                "placement.differences", "{summary}; see 'hasys diff {group}'", summary=summary, group=group.name
+                "placement.differences", "{summary}; see 'hasys doctor diff {group}'", summary=summary, group=group.name
             )
     return ""
 

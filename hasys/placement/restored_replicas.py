@@ -78,13 +78,13 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
     if not usable:
         return ""
     node = max(usable, key=lambda node: [data.rank_replica(node) or () for data in all_data])
-    extra_flag = " --accept-mixture" if any(data.is_inconsistent(node) for data in all_data) else ""
+    extra_flag = " --accept-inconsistent" if any(data.is_inconsistent(node) for data in all_data) else ""
     command = f"hasys failover {group.name} --force --accept-loss{extra_flag} --to {node}"
     if absent := [other for other in group.nodes_by_priority if other not in ready]:
         return "; " + msg(
             "placement.restore_awaits_nodes",
-            "{names} may have newer data, so run 'hasys restore --rejoin' there; to start without that data, run "
-            "'{command}'",
+            "{names} may have newer data, so run 'hasys cluster restore --rejoin' there; to start without that data, "
+            "run '{command}'",
             names=", ".join(absent),
             command=command,
         )

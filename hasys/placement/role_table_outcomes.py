@@ -472,7 +472,8 @@ def _await_manual_placement(builder: DecisionBuilder, name: str, cause: str) -> 
     return Phase.STOPPED, (
         msg(
             "placement.unassigned_until_resumed",
-            "not assigned to any node, and {reason}; run 'hasys resume {group}' or 'hasys switchover {group}'",
+            "not assigned to any node, and {reason}; run 'hasys maintenance off {group} --failover-only' or 'hasys "
+            "switchover {group}'",
             group=name,
             reason=_explain_no_automatic_move(builder, name),
         )

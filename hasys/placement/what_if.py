@@ -160,7 +160,7 @@ def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView
     reason = (
         msg(
             "placement.prediction_site_recover",
-            "an operator can start the group at the other site by running 'hasys site recover' on {node}",
+            "an operator can start the group at the other site by running 'hasys cluster site recover' on {node}",
             node=recoverable[0],
         )
         if recoverable

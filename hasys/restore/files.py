@@ -85,7 +85,7 @@ class Overlay:
                 msg(
                     "data_restore.database_file",
                     "{path} belongs to a database, whose files fit only together; restore the whole group with "
-                    "'hasys data restore {group}', or copy the file elsewhere with --out",
+                    "'hasys data restore {group}', or copy the file elsewhere with --save-to",
                     path=self._display(names),
                     group=self._group,
                 )
@@ -176,7 +176,7 @@ class Overlay:
         return Refused(
             msg(
                 "data_restore.file_in_use",
-                "a program is writing to {path}; close it and repeat the restore, or copy it elsewhere with --out",
+                "a program is writing to {path}; close it and repeat the restore, or copy it elsewhere with --save-to",
                 path=self._display(names),
             )
         )

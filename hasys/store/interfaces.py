@@ -242,7 +242,7 @@ def site_recovery_hint(engine: ConsensusEngine, config: NodeConfig) -> str:
     remote_sites = [member.site for member in members if member.name in voters and member.site != config.me.site]
     largest = max(map(remote_sites.count, remote_sites), default=0)
     if 2 * largest > len(voters):
-        return msg("consensus.site_recover_advice", "; if the other site is lost, run 'hasys site recover'")
+        return msg("consensus.site_recover_advice", "; if the other site is lost, run 'hasys cluster site recover'")
     if config.etcd is not None or not config.me.runs_groups or not engine.status().term:
         return ""
     return msg("consensus.recover_advice", "; if the others are off, run 'hasys recover' on {node}", node=config.name)

@@ -49,7 +49,7 @@ def peer_replacement_hint(config: NodeConfig, lost: str) -> str:
         return ""
     return "; " + msg(
         "peer_replacement.hint",
-        "if it is lost for good, run 'hasys member replace {peer} {peer} --address {address}' on {node}",
+        "if it is lost for good, run 'hasys node replace {peer} {peer} --address {address}' on {node}",
         peer=lost,
         address=",".join(peer.addresses),
         node=config.name,

@@ -154,7 +154,7 @@ class Quarantine:
         raise NotFound(
             msg(
                 "quarantine_store.entry_not_found",
-                "this node has no quarantine entry {entry_id}; 'hasys quarantine list' shows its entries",
+                "this node has no quarantine entry {entry_id}; 'hasys data quarantine list' shows its entries",
                 entry_id=entry_id,
             )
         )
@@ -219,8 +219,8 @@ def check_space(parent: Path, needed: int, source: str) -> None:
         raise NoSpace(
             msg(
                 "quarantine_store.no_space",
-                "cannot quarantine {source} because {parent} has too little free space for {needed}; free some "
-                "space there, or delete old entries with 'hasys quarantine delete'",
+                "cannot quarantine {source} because {parent} has too little free space for {needed}; free some space "
+                "there, or delete old entries with 'hasys data quarantine delete'",
                 source=source,
                 parent=parent,
                 needed=format_bytes(needed),

@@ -83,7 +83,10 @@ class PlanFile:
                 portable_files.lock(file.fileno())
             except BlockingIOError:
                 raise RunInProgress(
-                    msg("cli_rolling.in_progress", "a run is in progress on this machine; see 'hasys rolling --status'")
+                    msg(
+                        "cli_rolling.in_progress",
+                        "a run is in progress on this machine; see 'hasys cluster patch --status'",
+                    )
                 ) from None
             # An flock can be tested only by taking it, which would refuse a run that starts at the same moment.
             os.lockf(file.fileno(), os.F_LOCK, 0)

@@ -104,7 +104,7 @@ def _default_drill_node(group: pb.Group) -> str:
     others = [candidate.name for candidate in group.spec.nodes if candidate.name != group.status.assignment.node]
     if len(others) != 1:
         raise Refused(
-            msg("drill_workflow.node_required", "select a node with --on: {names}", names=", ".join(others))
+            msg("drill_workflow.node_required", "select a node with --node: {names}", names=", ".join(others))
             if others
             else msg("drill_workflow.no_other_node", "{group} has no other node", group=group.metadata.name)
         )

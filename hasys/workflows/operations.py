@@ -163,7 +163,7 @@ async def run_operation(
         raise TimedOut(
             msg(
                 "operation_wait.result_unknown",
-                "{stored}, but its result is unknown: {error}; run 'hasys get operation {name}' to check",
+                "{stored}, but its result is unknown: {error}; run 'hasys config get operation {name}' to check",
                 stored=stored,
                 error=error,
                 name=name,

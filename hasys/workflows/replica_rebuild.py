@@ -88,7 +88,7 @@ def _choose_resources(objects: Sequence[pb.Object], group: str, node: str, names
         raise Refused(
             msg(
                 "replica_rebuild.volume",
-                "{name} is a DRBD volume; 'hasys volume status' shows its state and the command that repairs it",
+                "{name} is a DRBD volume; 'hasys data status' shows its state and the command that repairs it",
                 name=volumes[0],
             )
         )

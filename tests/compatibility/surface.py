@@ -20,8 +20,8 @@ from google.protobuf.descriptor_pb2 import (
     FileDescriptorProto,
 )
 
-from hasys.cli.former_names import RenamedChoice, accepted_spellings
 from hasys.cli.main import app
+from hasys.cli.renamed_options import RenamedChoice, accepted_spellings
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS
 

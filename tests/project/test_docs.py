@@ -12,9 +12,9 @@ from pathlib import Path
 import click
 import pytest
 
-from hasys.cli.former_names import accepted_spellings
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import app
+from hasys.cli.renamed_options import accepted_spellings
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests import ROOT

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from hasys.cli.former_names import accepted_spellings
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import COMMANDS
+from hasys.cli.renamed_options import accepted_spellings
 from tests import ROOT
 
 SOURCE = ROOT / "web/src"

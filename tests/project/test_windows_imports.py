@@ -17,10 +17,10 @@ from pathlib import Path
 import click
 import pytest
 
-from hasys.cli.former_names import current_spelling
 from hasys.cli.lazy_group import CommandWithForms, PartlyLazyGroup, TableGroup
 from hasys.cli.main import COMMANDS
 from hasys.cli.platform_support import LINUX_COMMANDS, POSIX_MODULES, WINDOWS_MODULES
+from hasys.model.former_names import current_spelling
 from tests import ROOT
 from tests.proofs import proves
 

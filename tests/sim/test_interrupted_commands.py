@@ -22,9 +22,9 @@ from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
 from hasys.cli import cluster_connection
 from hasys.cli.commands import member
-from hasys.cli.former_names import current_spelling
 from hasys.cli.main import app
 from hasys.model.errors import Refused
+from hasys.model.former_names import current_spelling
 from hasys.model.group_change import FileStamp
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
 from hasys.model.preparation import StandbyPlan

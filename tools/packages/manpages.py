@@ -11,10 +11,10 @@ from pathlib import Path
 import click
 from click.shell_completion import get_completion_class
 
-from hasys.cli.former_names import current_spelling
 from hasys.cli.help_format import examples_of, wrap_example
 from hasys.cli.main import COMMANDS, app
 from hasys.cli.witness import EXAMPLE, USAGE
+from hasys.model.former_names import current_spelling
 from tools.command_reference import walk_commands
 
 _COMPLETION_PATHS = {

@@ -20,6 +20,12 @@ test.each([
     'failed; use “Retry failed steps” or “Switch over”',
   ],
   ['en', "run 'hasys switchover web --to n2', or repair it", 'use “Switch over”, or repair it'],
+  ['en', "run 'hasys maintenance off web'", "run 'hasys maintenance off web'"],
+  [
+    'ko',
+    'hasys maintenance off web --failover-only 명령을 실행하십시오',
+    '‘자동 절체 재개’ 기능을 사용하십시오',
+  ],
   ['en', "run 'hasys site confirm'", "run 'hasys site confirm'"],
   [
     'ko',

@@ -10,7 +10,7 @@ version_added: 0.1.0
 description:
   - Always run this module on the same member. That member holds the CA key, which is needed to add members.
   - The other hosts then need M(hasys.cluster.invite) and M(hasys.cluster.join). The role C(member) runs all three.
-  - Members that are not listed remain in the cluster. Use C(hasys leave) to remove one.
+  - Members that are not listed remain in the cluster. Use C(hasys node leave) to remove one.
 options:
   name:
     description: The name of the cluster. It must be a DNS label.
@@ -47,17 +47,17 @@ options:
     default: default
   policy:
     description:
-      - The policy of a new two-node cluster for when one node cannot reach the other. See C(hasys docs two-nodes).
+      - The policy of a new two-node cluster for when one node cannot reach the other. See C(hasys help two-nodes).
     type: str
     choices: [safe, gateway, arbiter, alone-allowed]
   router:
     description:
       - The IPv4 address of the router, with O(policy=gateway). The default is the default gateway.
-      - Choosing that policy confirms its conditions. See C(hasys docs gateway).
+      - Choosing that policy confirms its conditions. See C(hasys help gateway).
     type: str
   arbiter:
     description:
-      - The storage that both nodes write to, with O(policy=arbiter). See C(hasys docs arbiter).
+      - The storage that both nodes write to, with O(policy=arbiter). See C(hasys help arbiter).
       - It is a disk, a directory on a mounted share, or C(s3://BUCKET/PREFIX?endpoint=URL).
     type: path
   arbiter_credentials:
@@ -159,13 +159,13 @@ def _list_members(module: AnsibleModule, hasys: Hasys) -> list[dict[str, Any]] |
         address = ",".join(desired_addresses.get(current["name"], []))
         if not address:
             module.warn(
-                f"{current['name']} is a member but is not listed; to remove it, run 'hasys leave' on that host"
+                f"{current['name']} is a member but is not listed; to remove it, run 'hasys node leave' on that host"
             )
         elif desired_addresses[current["name"]] != current["addresses"]:
             module.warn(
                 f"{current['name']} has different addresses in the cluster ({','.join(current['addresses'])}); "
                 "to change them, run "
-                f"'hasys member add {current['name']} --role {current['role']} --address {address}'"
+                f"'hasys node add {current['name']} --role {current['role']} --address {address}'"
             )
     return existing
 

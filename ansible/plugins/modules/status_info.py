@@ -10,7 +10,7 @@ version_added: 0.1.0
 description:
   - Changes nothing. With O(wait), the module returns once every member is ready and every group is redundant.
   - Use it before and after any task that takes a host out of service.
-  - Differences between the nodes, as shown by C(hasys diff), cause only a warning, because patching creates them.
+  - Differences between the nodes (see C(hasys doctor diff)) cause only a warning, because patching creates them.
 options:
   wait:
     description: Wait until the cluster is ready and redundant, and fail if the timeout expires first.
@@ -47,7 +47,7 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 status:
-  description: The output of C(hasys status -o json). C(hasys docs reference/json) explains the fields.
+  description: The output of C(hasys status -o json). C(hasys help reference/json) explains the fields.
   returned: success
   type: dict
 """
@@ -112,7 +112,7 @@ def warn_about_differences(module: AnsibleModule, status: dict[str, Any]) -> Non
     """Warn about each group that may not work on its Standby."""
     for group in status["groups"]:
         if group.get("onlyDifferences"):
-            module.warn(f"the nodes of {group['name']} differ; run 'hasys diff {group['name']}'")
+            module.warn(f"the nodes of {group['name']} differ; run 'hasys doctor diff {group['name']}'")
 
 
 if __name__ == "__main__":

@@ -144,7 +144,7 @@ def build_plan(inspection: Inspection) -> AdoptionPlan:
         raise Refused(
             msg(
                 "adopt_keepalived.not_running",
-                "{unit} is not running on this node; name another unit with --unit, or use 'hasys import'",
+                "{unit} is not running on this node; name another unit with --unit, or use 'hasys config import'",
                 unit=unit,
             )
         )
@@ -211,8 +211,8 @@ def combine_states(
         plan.changes.append(
             msg(
                 "adopt_keepalived.accept_scripts",
-                "each node runs its own copy of a script; if the copies differ on purpose, accept that afterwards with "
-                "'hasys diff GROUP --accept KEY'",
+                "each node runs its own copy of a script; if the copies differ on purpose, accept that afterwards "
+                "with 'hasys doctor diff GROUP --accept KEY'",
             )
         )
     plan.changes.append(
@@ -228,7 +228,8 @@ def _find_node_obstacles(node: str, state: NodeState, local: NodeState, node_cou
     if state.unsupported:
         yield msg(
             "adopt_keepalived.unsupported",
-            "{node} uses {names}, which cannot be taken over in place; use 'hasys import' in a maintenance window",
+            "{node} uses {names}, which cannot be taken over in place; use 'hasys config import' in a maintenance "
+            "window",
             node=node,
             names=", ".join(state.unsupported),
         )

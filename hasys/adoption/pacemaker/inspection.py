@@ -59,7 +59,7 @@ def inspect_cluster(inspection: Inspection, tools: PacemakerTools) -> AdoptionPl
         raise Refused(
             msg(
                 "pacemaker_adoption.not_running",
-                "{unit} is not running on this node; to translate a saved configuration, use 'hasys import'",
+                "{unit} is not running on this node; to translate a saved configuration, use 'hasys config import'",
                 unit=PACEMAKER_UNIT,
             )
         )
@@ -164,7 +164,7 @@ def _describe_changes(result: PacemakerImport) -> list[str]:
     changes = [
         msg(
             "pacemaker_adoption.change_maintenance",
-            "the CIB gets the properties maintenance-mode and hasys-adoption, until --revert",
+            "the CIB gets the properties maintenance-mode and hasys-adoption, until --undo",
         )
     ]
     changes += [

@@ -27,7 +27,7 @@ def find_in_nodes(status: ClusterStatus, names: Mapping[str, str], witnesses: Co
         if node.is_remote:
             yield msg(
                 "pacemaker_adoption.remote_node",
-                "{node} is a remote, guest or bundle node, which hasys cannot take over; use 'hasys import'",
+                "{node} is a remote, guest or bundle node, which hasys cannot take over; use 'hasys config import'",
                 node=node.name,
             )
         elif not node.is_online:
@@ -75,14 +75,15 @@ def find_in_cluster(cib: Cib, status: ClusterStatus) -> Iterator[str]:
     if is_true(cib.get_property("have-watchdog")):
         yield msg(
             "pacemaker_adoption.sbd",
-            "SBD is in use, and may reset a node on which Corosync stops; turn SBD off first, or use 'hasys import'",
+            "SBD is in use, and may reset a node on which Corosync stops; turn SBD off first, or use 'hasys config "
+            "import'",
         )
     # DRBD's fence handlers need Pacemaker to keep an outdated replica from serving.
     if names := cib.find_drbd_resources():
         yield msg(
             "pacemaker_adoption.drbd",
-            "DRBD ({names}) cannot be taken over in place, but keeps its data in a maintenance window; see "
-            "'Migrate DRBD' in 'hasys docs migrate-from-pacemaker'",
+            "DRBD ({names}) cannot be taken over in place, but keeps its data in a maintenance window; see 'Migrate "
+            "DRBD' in 'hasys help migrate-from-pacemaker'",
             names=", ".join(names),
         )
     for name in dict.fromkeys(r.id for r in status.resources if r.agent.rpartition(":")[2] in _COROSYNC_CLIENTS):
@@ -100,7 +101,7 @@ def find_in_translation(result: PacemakerImport, status: ClusterStatus) -> Itera
         if omission.severity in _LOSSES or is_running:
             yield msg(
                 "pacemaker_adoption.not_translated",
-                "{name} would be lost ({reason}); change or delete it in Pacemaker, or use 'hasys import'",
+                "{name} would be lost ({reason}); change or delete it in Pacemaker, or use 'hasys config import'",
                 name=omission.subject,
                 reason=omission.reason,
             )
@@ -121,14 +122,15 @@ def find_in_translation(result: PacemakerImport, status: ClusterStatus) -> Itera
         if target.kind == "Application":
             yield msg(
                 "pacemaker_adoption.init_script",
-                "the init script of {resource} bypasses systemd, so hasys cannot identify its processes; use "
-                "'hasys import'",
+                "the init script of {resource} bypasses systemd, so hasys cannot identify its processes; use 'hasys "
+                "config import'",
                 resource=name,
             )
         elif target.kind not in _IN_PLACE_KINDS or is_farm or specs[target.group, target.name].get("promotable"):
             yield msg(
                 "pacemaker_adoption.not_in_place",
-                "{resource} is cloned, promotable or replicated, and cannot be taken over in place; use 'hasys import'",
+                "{resource} is cloned, promotable or replicated, and cannot be taken over in place; use 'hasys "
+                "config import'",
                 resource=name,
             )
         elif name in failed or len(nodes) != 1:

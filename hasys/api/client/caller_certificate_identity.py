@@ -236,7 +236,7 @@ class Authenticator:
                     msg(
                         "authentication.replaced_server",
                         "the certificate {name} belongs to the machine that was {node} before {node} was replaced: "
-                        "run 'hasys leave' on that machine, and other commands on a member",
+                        "run 'hasys node leave' on that machine, and other commands on a member",
                         name=name,
                         node=server,
                     )

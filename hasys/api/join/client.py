@@ -154,7 +154,7 @@ async def _connect(token: JoinToken, server: str) -> tuple[asyncio.StreamReader,
 
 
 _RESTARTED_HINT = msg(
-    "join_client.server_restarted", "that machine was restarted; run 'hasys invite NAME' there to get a new token"
+    "join_client.server_restarted", "that machine was restarted; run 'hasys node invite NAME' there to get a new token"
 )
 
 
@@ -172,8 +172,8 @@ async def _run_join_protocol(
         raise Refused(
             msg(
                 "join_client.unknown_token",
-                "{address} does not recognize this token: compare it with the printed one, or run 'hasys "
-                "invite NAME' there to get a new token",
+                "{address} does not recognize this token: compare it with the printed one, or run 'hasys node invite "
+                "NAME' there to get a new token",
                 address=token.address,
             )
         )
@@ -213,7 +213,7 @@ def _raise_if_refused(token: JoinToken, response: dict[str, Any]) -> None:
         raise ConfigRefused(
             msg(
                 "join_client.token_expired",
-                "the token has expired or was replaced: run 'hasys invite NAME' on the inviting machine to get "
+                "the token has expired or was replaced: run 'hasys node invite NAME' on the inviting machine to get "
                 "a new one",
             )
         )
@@ -221,7 +221,7 @@ def _raise_if_refused(token: JoinToken, response: dict[str, Any]) -> None:
         raise TokenUsed(
             msg(
                 "join_client.token_used",
-                "the token was already used, and each is valid for one machine: run 'hasys invite NAME' on the "
+                "the token was already used, and each is valid for one machine: run 'hasys node invite NAME' on the "
                 "inviting machine to get a new one",
             )
         )

@@ -13,8 +13,8 @@ def describe_competing_survivors(status: api.StatusResponse) -> str:
         return ""
     return msg(
         "survivor.competing",
-        "{leader} and {node} have each continued alone; run 'hasys site yield NODE' for the one whose writes go to "
-        "the quarantine",
+        "{leader} and {node} have each continued alone; run 'hasys cluster site yield NODE' for the one whose writes "
+        "go to the quarantine",
         leader=cluster.leader,
         node=cluster.rival,
     )

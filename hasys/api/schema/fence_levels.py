@@ -65,8 +65,8 @@ def explain_shared_levels(target: str, spec: pb.FencingSpec, fencings: Iterable[
     return msg(
         "fence_levels.shared",
         "{target} and {other} have the same fence devices, so a fence could power off the surviving node and is "
-        "refused; keep only each node's own devices ('hasys edit fencing {target}'), or, if they are correct, set "
-        "spec.nodes so that no node runs them for both",
+        "refused; keep only each node's own devices ('hasys config edit fencing {target}'), or, if they are correct, "
+        "set spec.nodes so that no node runs them for both",
         target=target,
         other=min(others),
     )

@@ -26,8 +26,8 @@ _DISK_NEEDS_ARBITER = msg(
 )
 _DATABASE_NEEDS_WITNESS = msg(
     "validation.database_needs_witness",
-    "two members cannot record which replica is current while one is unreachable: add a witness, or run "
-    "'hasys policy set safe'",
+    "two members cannot record which replica is current while one is unreachable: add a witness, or run 'hasys "
+    "cluster policy set safe'",
 )
 _PROMOTABLE_NEEDS_WITNESS = msg(
     "validation.promotable_needs_witness",
@@ -50,7 +50,7 @@ _APART_NEEDS_LEADER = msg(
 _REPLICA_NEEDS_PROMOTION = msg(
     "validation.replica_command_with_safe",
     "the two-node policy safe promotes no Standby automatically, so an Active that restarts empty could erase the "
-    "replica that standby starts: add a witness or choose another policy (see 'hasys docs two-nodes'); remove "
+    "replica that standby starts: add a witness or choose another policy (see 'hasys help two-nodes'); remove "
     "standbyNeedsActive only if standby starts no replication",
 )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.former_names import respell_command_line
 from hasys.model.placement_records import Phase
 from hasys.v1 import objects_pb2 as pb
 
@@ -81,7 +82,10 @@ def records_to_show(
 
 def describe_in_progress(record: pb.UnfinishedCommand) -> str:
     return msg(
-        "unfinished_command.in_progress", "'{command}' is running on {host}", command=record.command, host=record.host
+        "unfinished_command.in_progress",
+        "'{command}' is running on {host}",
+        command=respell_command_line(record.command),
+        host=record.host,
     )
 
 
@@ -91,7 +95,7 @@ def describe_record(record: pb.UnfinishedCommand, *, has_quorum: bool) -> str:
         text = msg(
             "unfinished_command.no_quorum",
             "'{command}' on {host} has not finished; if it is still listed when the cluster has a quorum, run:",
-            command=record.command,
+            command=respell_command_line(record.command),
             host=record.host,
         )
     elif record.interrupted:
@@ -99,7 +103,7 @@ def describe_record(record: pb.UnfinishedCommand, *, has_quorum: bool) -> str:
             msg(
                 "unfinished_command.interrupted",
                 "'{command}' on {host} did not finish. If you have repaired this by hand, run 'hasys cancel {name}'.",
-                command=record.command,
+                command=respell_command_line(record.command),
                 host=record.host,
                 name=record.name,
             )
@@ -114,4 +118,4 @@ def describe_record(record: pb.UnfinishedCommand, *, has_quorum: bool) -> str:
         )
     else:
         return describe_in_progress(record)
-    return concat(text, "\n  ", program_output(record.remedy))
+    return concat(text, "\n  ", program_output(respell_command_line(record.remedy)))

@@ -49,7 +49,9 @@ class AdoptionsService:
         """Create the groups together with their record, in one transaction."""
         call.caller.require_admin(msg("permission.adopt", "adopt services"))
         if self._machine.cluster_level < cluster_level.MIGRATION_LEVEL:
-            raise Refused(cluster_level.upgrade_required_message("'hasys adopt'", cluster_level.MIGRATION_LEVEL))
+            raise Refused(
+                cluster_level.upgrade_required_message("'hasys protect --from'", cluster_level.MIGRATION_LEVEL)
+            )
         planned = request.adoption
         groups = [obj.group for obj in request.objects if obj.HasField("group")]
         participants = _participants(planned.nodes, groups)
@@ -95,7 +97,8 @@ class AdoptionsService:
                 raise Refused(
                     msg(
                         "adoption.holder_drained",
-                        "{node} is drained, so hasys would move the service away at once; run 'hasys undrain {node}'",
+                        "{node} is drained, so hasys would move the service away at once; run 'hasys maintenance off "
+                        "{node} --evacuate'",
                         node=name,
                     )
                 )

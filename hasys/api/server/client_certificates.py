@@ -84,8 +84,8 @@ class TrustedIssuers:
             raise Denied(
                 msg(
                     "authentication.retired_ca",
-                    "the cluster's CA was replaced: renew the client certificate with 'hasys cert renew DIRECTORY' on "
-                    "a server that has the CA key",
+                    "the cluster's CA was replaced: renew the client certificate with 'hasys cluster cert renew "
+                    "DIRECTORY' on a server that has the CA key",
                 )
             )
 

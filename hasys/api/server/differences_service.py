@@ -124,7 +124,7 @@ class DifferencesService:
                 raise NotFound(
                     msg(
                         "api.difference_not_found",
-                        "the nodes of {group} do not differ in {key!r}; 'hasys diff {group}' lists the keys",
+                        "the nodes of {group} do not differ in {key!r}; 'hasys doctor diff {group}' lists the keys",
                         group=request.group,
                         key=key[:200],
                     )

@@ -198,7 +198,7 @@ class MaintenanceService:
                 raise Refused(
                     msg(
                         "api.member_runs_group",
-                        "group {group!r} runs on {node}: run 'hasys drain {node}' first",
+                        "group {group!r} runs on {node}: run 'hasys maintenance on {node} --evacuate' first",
                         group=group,
                         node=name,
                     )
@@ -424,7 +424,7 @@ class MaintenanceService:
                 0,
                 msg(
                     "api.competing_site",
-                    "{node} has taken over and is also serving: run 'hasys site yield'",
+                    "{node} has taken over and is also serving: run 'hasys cluster site yield'",
                     node=engine_status.competitor,
                 ),
             )

@@ -1,4 +1,4 @@
-"""The ``hasys adopt`` command."""
+"""The ``hasys protect --from`` command."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.commands.protect.proposal import confirm
-from hasys.cli.former_names import renamed_option
 from hasys.cli.output.printing import print_message
+from hasys.cli.renamed_options import renamed_option
 from hasys.importing.result import to_comment_text
 from hasys.model.adoption import PRODUCT_NAMES, AdoptionPhase
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -50,7 +50,7 @@ def adopt(
     PRODUCT is keepalived, pacemaker or patroni. Run the command as root on one of its nodes. It reads the live setup,
     shows the plan, and takes over the addresses, mounts and databases in place, without restarting them.
 
-    The nodes finish the handover by themselves if this command is interrupted. See 'hasys docs migration'.
+    The nodes finish the handover by themselves if this command is interrupted. See 'hasys help migration'.
     """
     if describe_node:
         step = service_steps.describe_setup
@@ -195,7 +195,7 @@ def _print_adopted(record: pb.Adoption) -> None:
     print_message(
         msg(
             "adoption.done",
-            "Adopted: {names}. To hand the service back, run 'hasys adopt {product} --revert'.",
+            "Adopted: {names}. To hand the service back, run 'hasys protect --from {product} --undo'.",
             names=", ".join(sorted(record.holders)),
             product=record.product,
         )

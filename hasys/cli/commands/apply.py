@@ -1,4 +1,4 @@
-"""The ``hasys apply`` and ``hasys delete`` commands."""
+"""The ``hasys apply`` and ``hasys config delete`` commands."""
 
 from __future__ import annotations
 
@@ -306,7 +306,7 @@ def _with_store_defaults(after: pb.Object, before: pb.Object | None) -> pb.Objec
 
 @dataclass(frozen=True, slots=True)
 class DeleteRequest:
-    """The options of one ``hasys delete`` invocation."""
+    """The options of one ``hasys config delete`` invocation."""
 
     ignore_not_found: bool
     dry_run: bool

@@ -1,4 +1,4 @@
-"""The ``hasys approve`` command, which shows a task that a user of the web manager has requested, and runs it."""
+"""``hasys manager approve``: review and run a task that was requested in the web manager."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import with_former_words
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
+from hasys.model.former_names import with_former_words
 from hasys.model.log_format import escape_unprintable
 from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING, describe_not_waiting
 from hasys.util.waiting import Attempts
@@ -119,7 +119,9 @@ def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
             "only if you know who can write to the repository.",
         )
     if {"data", "restore", "--out"} <= words:
-        yield msg("cli_approve.writes_copy", "WARNING: root writes the service's files to the directory after --out.")
+        yield msg(
+            "cli_approve.writes_copy", "WARNING: root writes the service's files to the directory after --save-to."
+        )
     if "data" in words and words & {"--passphrase-file", "--secret-file"}:
         yield msg(
             "cli_approve.uses_local_secret",
@@ -172,7 +174,9 @@ async def _find(cluster: ClusterClient, code: str) -> api.Task:
         await asyncio.gather(*requests, return_exceptions=True)
     errors = [str(error) for request in requests if not isinstance(error := request.exception(), NotFound)]
     advice = msg(
-        "cli_approve.unknown_code", "no task has the code {code!r}: run 'hasys approve' to list the codes", code=code
+        "cli_approve.unknown_code",
+        "no task has the code {code!r}: run 'hasys manager approve' to list the codes",
+        code=code,
     )
     raise NotFound(join_texts("; ", [advice, *errors]))
 

@@ -1,4 +1,4 @@
-"""The ``hasys backup`` command."""
+"""The ``hasys cluster backup`` command."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from hasys.v1.api_pb2 import BackupHeader
 def backup(file: Path, no_keys: bool, passphrase_file: Path | None) -> None:
     """Back up the cluster's state, its CA and this machine's keys to FILE.
 
-    The file contains everything that 'hasys restore' needs, even on a new machine. It does not contain the data of your
-    services. Anyone who can read it can administer the cluster, so keep it in a safe place.
+    The file contains everything that 'hasys cluster restore' needs, even on a new machine. It does not contain the data
+    of your services. Anyone who can read it can administer the cluster, so keep it in a safe place.
     """
     passphrase = passphrase_file and read_passphrase(passphrase_file)
     try:

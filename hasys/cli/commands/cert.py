@@ -1,4 +1,4 @@
-"""The ``hasys cert`` commands, which show, renew and issue certificates."""
+"""The ``hasys cluster cert`` commands, which show, renew and issue certificates."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from hasys.api.join.certificate_channel import ChannelUnavailable
 from hasys.api.schema import string_formats
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
-from hasys.cli.former_names import renamed_option
 from hasys.cli.manager_rights import is_interactive
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.cli.output_translation import echo, translate
+from hasys.cli.renamed_options import renamed_option
 from hasys.config import DNS_LABEL, Member, NodeConfig
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.certificate_names import FIXED
@@ -95,7 +95,7 @@ def show(paths: Sequence[Path], output: str) -> None:
         raise Refused(
             msg(
                 "cli_cert.expired",
-                "expired: {names}; renew with 'hasys cert renew DIRECTORY --ca DIR'",
+                "expired: {names}; renew with 'hasys cluster cert renew DIRECTORY --ca DIR'",
                 names=", ".join(expired),
             )
         )
@@ -121,7 +121,8 @@ def renew(
 
     --member also works if the member's certificate has expired, or if it was off while the CA was replaced.
 
-    --replace-ca ends the access of all certificates from 'hasys cert issue'. If it is interrupted, run it again.
+    --replace-ca ends the access of all certificates from 'hasys cluster cert issue'. If it is interrupted, run it
+    again.
     """
     if (folders or members) if replace_ca else force or yes:
         raise click.UsageError(
@@ -160,7 +161,7 @@ def _replace_ca(ca_dir: Path, *, force: bool, yes: bool) -> None:
     if not yes and issuer.directory.successor() is None:
         warning = msg(
             "cli_cert.replace_ca_warning",
-            "Certificates from 'hasys cert issue' and copies of a server's client directory will stop working.",
+            "Certificates from 'hasys cluster cert issue' and copies of a server's client directory will stop working.",
         )
         echo(warning, err=True)
         if not is_interactive():
@@ -173,8 +174,8 @@ def _replace_ca(ca_dir: Path, *, force: bool, yes: bool) -> None:
     echo(
         msg(
             "cli_cert.ca_replaced",
-            "the CA was replaced; make a new backup, and renew each client that should keep its access with "
-            "'hasys cert renew DIRECTORY'",
+            "the CA was replaced; make a new backup, and renew each client that should keep its access with 'hasys "
+            "cluster cert renew DIRECTORY'",
         )
     )
 
@@ -231,7 +232,8 @@ def _renew_certificate(files: Credentials, ca_dir: Path) -> None:
         raise Refused(
             msg(
                 "cli_cert.fixed_lifetime",
-                "{certificate} was issued with --days, so it is not extended; issue a new one with 'hasys cert issue'",
+                "{certificate} was issued with --days, so it is not extended; issue a new one with 'hasys cluster "
+                "cert issue'",
                 certificate=certificate,
             )
         )
@@ -263,7 +265,7 @@ def copy_ca_key(config: NodeConfig) -> None:
         raise Refused(
             msg(
                 "cli_cert.no_ca_holder",
-                "no server has the CA key; restore {path} from a backup with 'hasys restore FILE --ca-only'",
+                "no server has the CA key; restore {path} from a backup with 'hasys cluster restore FILE --ca-only'",
                 path=directory,
             )
         )
@@ -318,7 +320,7 @@ def keep(path: Path) -> None:
 def issue(name: str, person: bool, days: int | None, ca: Path, out: Path) -> None:
     """Issue a client certificate for NAME.
 
-    The certificate is an administrator's unless you pass --person. Client settings like those of the current context
+    The certificate is an administrator's unless you pass --user. Client settings like those of the current context
     are written next to it.
     """
     if person:

@@ -1,4 +1,4 @@
-"""The ``hasys diff`` command, which shows, fixes and accepts the differences between the nodes of a group."""
+"""The ``hasys doctor diff`` command, which shows, fixes and accepts the differences between the nodes of a group."""
 
 from __future__ import annotations
 
@@ -99,8 +99,8 @@ def diff(
         raise Refused(
             msg(
                 "cli_diff.remaining",
-                "breaking differences remain; correct them yourself, or accept intended ones with 'hasys diff {group} "
-                "--accept KEY'",
+                "breaking differences remain; correct them yourself, or accept intended ones with 'hasys doctor diff "
+                "{group} --accept KEY'",
                 group=group,
             )
         )
@@ -108,8 +108,8 @@ def diff(
         print_message(
             msg(
                 "cli_diff.advice",
-                "Make the nodes equal with 'hasys diff {group} --fix', or accept an intended difference with 'hasys "
-                "diff {group} --accept KEY'.",
+                "Make the nodes equal with 'hasys doctor diff {group} --fix', or accept an intended difference with "
+                "'hasys doctor diff {group} --accept KEY'.",
                 group=group,
             )
         )

@@ -1,4 +1,4 @@
-"""The option ``--fix`` of ``hasys diff``, which makes the Standbys equal to the Active."""
+"""The option ``--fix`` of ``hasys doctor diff``, which makes the Standbys equal to the Active."""
 
 from __future__ import annotations
 

@@ -139,7 +139,7 @@ def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[a
         raise NotFound(
             msg(
                 "cli_directory.not_found",
-                "replicated directory {name} not found; list them with 'hasys directory status'",
+                "replicated directory {name} not found; list them with 'hasys data status'",
                 name=name,
             )
         )

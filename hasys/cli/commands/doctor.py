@@ -239,7 +239,8 @@ def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
             "quarantine",
             detail,
             msg(
-                "cli_doctor.clear_quarantine", "recover what you need and delete the rest; see 'hasys quarantine list'"
+                "cli_doctor.clear_quarantine",
+                "recover what you need and delete the rest; see 'hasys data quarantine list'",
             ),
         )
 

@@ -1,4 +1,4 @@
-"""The ``hasys drill`` command, which tests whether a group would start on another node."""
+"""The ``hasys doctor drill`` command, which tests whether a group would start on another node."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.drill_report import format_kept_sandbox
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
@@ -145,7 +145,7 @@ def _run_client(group: str, command: Sequence[str], node: str) -> int:
         raise click.UsageError(
             msg(
                 "cli_drill.exec_usage",
-                "on the node of the sandbox, run 'hasys drill {group} --exec -- COMMAND'",
+                "on the node of the sandbox, run 'hasys doctor drill {group} --exec -- COMMAND'",
                 group=group,
             )
         )
@@ -180,8 +180,8 @@ def _print_sandbox_usage(group: str, report: pb.DrillReport) -> None:
     print_message(
         msg(
             "cli_drill.kept",
-            "To run a client in it, as root on {node}:\n  hasys drill {group} --exec -- COMMAND\n"
-            "To end it sooner:\n  hasys drill {group} --cancel",
+            "To run a client in it, as root on {node}:\n  hasys doctor drill {group} --exec -- COMMAND\nTo end it "
+            "sooner:\n  hasys doctor drill {group} --cancel",
             node=report.node,
             group=group,
         )
@@ -218,8 +218,8 @@ def _print_report(groups: Sequence[str], report: pb.DrillReport, output: str) ->
             print_message(
                 msg(
                     "cli_drill.no_monitor",
-                    "no monitor checked the data, so this drill shows only that the programs start; see 'hasys "
-                    "docs monitors'",
+                    "no monitor checked the data, so this drill shows only that the programs start; see 'hasys help "
+                    "monitors'",
                 )
             )
 

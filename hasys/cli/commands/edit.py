@@ -1,4 +1,4 @@
-"""The ``hasys edit`` command, which changes one stored object in a text editor."""
+"""The ``hasys config edit`` command, which changes one stored object in a text editor."""
 
 from __future__ import annotations
 

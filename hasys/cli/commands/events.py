@@ -1,4 +1,4 @@
-"""The ``hasys events`` and ``hasys history`` commands."""
+"""The ``hasys events`` and ``hasys events --history`` commands."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed, format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
@@ -45,6 +44,7 @@ from hasys.cli.output.printing import (
     styled_state,
 )
 from hasys.cli.output_translation import translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound
@@ -57,7 +57,9 @@ _HISTORY_REASONS = frozenset({
     "GroupFailed", "GroupBlocked", "GroupStopped", "Fenced", "ObjectCreated", "ObjectChanged", "ObjectDeleted",
     "MoreChanged",
 })  # fmt: skip
-"""The event reasons (see hasys/model/event_catalog.py) that ``hasys history`` shows: group moves and object changes."""
+"""The event reasons (see hasys/model/event_catalog.py) that ``hasys events --history`` shows: group moves and object
+changes.
+"""
 
 _MAX_EVENTS = 5000
 """The number of events that a cluster retains."""

@@ -1,4 +1,4 @@
-"""The ``hasys get`` and ``hasys describe`` commands."""
+"""The ``hasys config get`` and ``hasys describe`` commands."""
 
 from __future__ import annotations
 

@@ -8,11 +8,11 @@ import click
 
 from hasys.cli.command_table import COMMANDS, SUBCOMMANDS
 from hasys.cli.commands.docs import docs, list_pages, resolve_page
-from hasys.cli.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from hasys.cli.help_format import write_rows
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, CommandWithForms
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
+from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS
 
 
 def _complete_word(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The ``hasys import`` commands, which translate the configuration of other products into manifests."""
+"""The ``hasys config import`` commands, which translate the configuration of other products into manifests."""
 
 from __future__ import annotations
 

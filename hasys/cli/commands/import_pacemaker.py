@@ -1,4 +1,4 @@
-"""The command ``hasys import pacemaker``."""
+"""The command ``hasys config import pacemaker``."""
 
 from __future__ import annotations
 

@@ -17,9 +17,9 @@ from click.core import ParameterSource
 from hasys.api.join.token import JOIN_PORT
 from hasys.cli.arbiter_options import bucket_options
 from hasys.cli.copy_instructions import print_copy_instructions
-from hasys.cli.former_names import renamed_option
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.router_setup import accept_router, recommend_policy
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.advised_commands import shell_word
@@ -129,7 +129,7 @@ _POLICY_NOTICES = {
     metavar="LOCATION",
     default="",
     help="Storage for --policy arbiter: a shared disk, a directory or file on a mounted NFS or SMB share, or "
-    "s3://BUCKET[/PREFIX]. A path must be the same on both nodes. See 'hasys docs arbiter'.",
+    "s3://BUCKET[/PREFIX]. A path must be the same on both nodes. See 'hasys help arbiter'.",
 )
 @bucket_options
 @click.option(
@@ -137,7 +137,7 @@ _POLICY_NOTICES = {
     type=click.Choice(["members", "etcd"]),
     default="members",
     show_default=True,
-    help="Where the cluster state is stored: on the members, or in an etcd that you operate. See 'hasys docs etcd'.",
+    help="Where the cluster state is stored: on the members, or in an etcd that you operate. See 'hasys help etcd'.",
 )
 @click.option("--etcd", "etcd_servers", multiple=True, metavar="HOST:PORT",
               help="An etcd server, for --store etcd. Repeat for each server.")  # fmt: skip
@@ -204,14 +204,14 @@ def init(
     When run on one of the members, this command starts the service there and prints a 'hasys join TOKEN' command for
     each of the other members. On a terminal, it prompts for required settings that were not given as options.
 
-    With --out, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
+    With --save-to, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
 
     After a mistake, such as a wrong address, run 'hasys init --undo' here and on each machine that has joined.
     """
     if undo:
         given = {name for name in ctx.params if ctx.get_parameter_source(name) is not ParameterSource.DEFAULT}
         if given - {"undo", "yes", "cluster", "out"}:
-            raise click.UsageError(msg("cli_init.undo_options", "--undo accepts only --cluster, --out and --yes"))
+            raise click.UsageError(msg("cli_init.undo_options", "--undo accepts only --cluster, --save-to and --yes"))
         _undo(out or (node_paths.CLUSTERS_DIR / check_dns_label("--cluster", cluster) if cluster else None), yes)
         return
     members = [parse_member(n, "Voter") for n in nodes]
@@ -259,7 +259,7 @@ def init(
         raise click.UsageError(
             msg(
                 "cli_init.options_required",
-                "--cluster, --node and --out are required; on a terminal, 'hasys init' prompts for them",
+                "--cluster, --node and --save-to are required; on a terminal, 'hasys init' prompts for them",
             )
         )
     local_member = find_local_member(plan) if start is not False else None
@@ -364,7 +364,7 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
         echo(
             msg(
                 "cli_init.detection_summary",
-                "  a node has failed after {duration} without a heartbeat ('hasys docs failure-detection')",
+                "  a node has failed after {duration} without a heartbeat ('hasys help failure-detection')",
                 duration=format_seconds(plan.detection.seconds),
             )
         )
@@ -380,8 +380,8 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
         echo(
             msg(
                 "cli_init.two_node_summary",
-                "  two nodes, policy {policy}: {notice} ('hasys docs two-nodes'); --witness NAME=ADDR makes "
-                "failover automatic and safe",
+                "  two nodes, policy {policy}: {notice} ('hasys help two-nodes'); --witness NAME=ADDR makes failover "
+                "automatic and safe",
                 policy=plan.policy,
                 notice=_POLICY_NOTICES[plan.policy],
             )

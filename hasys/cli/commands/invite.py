@@ -1,4 +1,4 @@
-"""The ``hasys invite`` command, which issues a new join token for a member that has not joined or lost its machine."""
+"""``hasys node invite``: issue a new join token for a member that has not joined or has lost its machine."""
 
 from __future__ import annotations
 

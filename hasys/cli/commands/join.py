@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import parse_token
-from hasys.cli.former_names import renamed_option
 from hasys.cli.output_translation import echo, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.config import NodeConfig
 from hasys.config.arbiter import DISK
 from hasys.guard.arbiter_storage import StorageSlot
@@ -42,9 +42,9 @@ from hasys.util import grpc_event_loop, systemd
 def join(token: str | None, home: Path | None, no_ca: bool) -> None:
     """Join this machine to a cluster.
 
-    'hasys init', 'hasys invite' and 'hasys member add' print the command to run here. It fetches the keys and settings
-    of the member that TOKEN was issued for, installs the service and starts it. If it is interrupted, run it again to
-    resume. If you omit TOKEN, the command prompts for it, which keeps it out of the process list.
+    'hasys init', 'hasys node invite' and 'hasys node add' print the command to run here. It fetches the keys and
+    settings of the member that TOKEN was issued for, installs the service and starts it. If it is interrupted, run it
+    again to resume. If you omit TOKEN, the command prompts for it, which keeps it out of the process list.
 
     A voting server, or an observer at a remote site, also receives the key of the certificate authority (CA), so that
     it can replace any other member.
@@ -108,7 +108,7 @@ def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
         warn(
             msg(
                 "cli_join.ca_not_copied",
-                "warning: the CA key was not copied: {error}; run 'hasys cert fetch-ca' here later",
+                "warning: the CA key was not copied: {error}; run 'hasys cluster cert fetch-ca' here later",
                 error=error,
             )
         )

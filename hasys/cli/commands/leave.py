@@ -1,4 +1,4 @@
-"""The ``hasys leave`` command, which moves this machine's groups away, ends its membership and deletes its data."""
+"""``hasys node leave``: remove this machine from its cluster."""
 
 from __future__ import annotations
 

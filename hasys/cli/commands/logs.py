@@ -1,4 +1,4 @@
-"""The ``hasys logs`` command, which prints the log of hasys's own processes on a node."""
+"""The ``hasys node logs`` command, which prints the log of hasys's own processes on a node."""
 
 from __future__ import annotations
 

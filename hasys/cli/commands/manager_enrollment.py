@@ -15,7 +15,6 @@ from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.api.schema.user_roles import Role, manager_administrators_group
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
-from hasys.cli.former_names import renamed_option
 from hasys.cli.join_token_output import JOIN_PORT_OPTION
 from hasys.cli.manager_rights import (
     CEILING_CHOICE,
@@ -29,6 +28,7 @@ from hasys.cli.manager_rights import (
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.output_translation import echo
+from hasys.cli.renamed_options import renamed_option
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
 from hasys.model import cluster_level

@@ -1,4 +1,4 @@
-"""The ``hasys member`` commands, which list and change the membership of a running cluster."""
+"""The ``hasys node`` commands, which list and change the membership of a running cluster."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
 from hasys.cli.commands.diff_fix import confirm_plan
 from hasys.cli.copy_instructions import print_copy_instructions
-from hasys.cli.former_names import renamed_option
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.config import SAFE, Member, NodeConfig, endpoint
 from hasys.config.member_conversion import member_from_proto
@@ -142,7 +142,7 @@ def here(output: str) -> None:
 @_OUT_OPTION
 @_SECRET_OPTION
 @click.option("--include", "included", type=GROUP, multiple=True, metavar="GROUP",
-              help="Wait for the member to join, then do as 'hasys member include' does. Repeatable.")  # fmt: skip
+              help="Wait for the member to join, then do as 'hasys node include' does. Repeatable.")  # fmt: skip
 @click.option("-y", "--yes", is_flag=True, help="With --include: confirm the installation of the groups' software.")
 @timeout_option("1h", "with --include, for the member to join, and then for its replicas")
 @context_option
@@ -166,7 +166,7 @@ def add(
 
     A two-node cluster keeps its policy until the third voter has joined. From then on, a majority decides.
 
-    Existing groups do not use the new member until you name them with --include, or run 'hasys member include'.
+    Existing groups do not use the new member until you name them with --include, or run 'hasys node include'.
     """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
     if included and not new.member.runs_groups:
@@ -188,7 +188,7 @@ def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> N
         echo(
             msg(
                 "cli_member.votes_after_sync",
-                "the member votes once it has caught up; until then, 'hasys member list' shows it as Joining",
+                "the member votes once it has caught up; until then, 'hasys node list' shows it as Joining",
             )
         )
     if groups_without_member and new.member.runs_groups:
@@ -234,7 +234,7 @@ def remove(name: str, update_groups: bool, timeout: float) -> None:
     The command is refused if the cluster would lose its majority of live members, or while any group can run on the
     member. With --update-groups, it is refused only if the member runs a group, or is the only one that can.
 
-    If only two servers remain, they continue with the policy safe. Use 'hasys policy set' to choose another.
+    If only two servers remain, they continue with the policy safe. Use 'hasys cluster policy set' to choose another.
     """
     response, cluster = grpc_event_loop.run(_remove_member(name, update_groups, timeout))
     _print_membership(response)
@@ -244,13 +244,14 @@ def remove(name: str, update_groups: bool, timeout: float) -> None:
         warn(
             msg(
                 "cli_member.no_automatic_failover",
-                "warning: no group fails over automatically now; see 'hasys policy set --help' for other policies",
+                "warning: no group fails over automatically now; see 'hasys cluster policy set --help' for other "
+                "policies",
             )
         )
     echo(
         msg(
             "cli_member.removed",
-            "{node} is no longer a member; if the machine still works, run 'hasys leave' there",
+            "{node} is no longer a member; if the machine still works, run 'hasys node leave' there",
             node=name,
         )
     )
@@ -298,7 +299,7 @@ def replace(
     NEW may be the same name as OLD. The command is refused if a failed OLD has the only current replica of some data.
 
     In a two-node cluster without a witness, OLD must be powered off and NEW must be the same name. Run the command as
-    root on the surviving node. It revokes the keys of OLD. See 'hasys docs two-nodes-replace'.
+    root on the surviving node. It revokes the keys of OLD. See 'hasys help two-nodes-replace'.
     """
     if (survivor := _prepare_local_server(needs_ca=ca is None)) is not None:
         from hasys.cli.commands.member_replace_peer import replace_peer
@@ -327,8 +328,8 @@ def _prepare_local_server(*, needs_ca: bool) -> NodeConfig | None:
                 raise Refused(
                     msg(
                         "cli_member.survivor_has_no_ca",
-                        "{node} does not have the CA key; specify a copy with --ca, or restore it with 'hasys restore "
-                        "FILE --ca-only'",
+                        "{node} does not have the CA key; specify a copy with --ca, or restore it with 'hasys "
+                        "cluster restore FILE --ca-only'",
                         node=config.name,
                     )
                 )
@@ -384,7 +385,8 @@ def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: 
             raise Refused(
                 msg(
                     "cli_member.no_ca",
-                    "no CA found in {path}; copy it from another server with 'hasys cert fetch-ca', or specify --ca",
+                    "no CA found in {path}; copy it from another server with 'hasys cluster cert fetch-ca', or "
+                    "specify --ca",
                     path=ca,
                 )
             )
@@ -438,7 +440,7 @@ async def recreate_member_dir(name: str) -> None:
                 raise Refused(
                     msg(
                         "cli_member.invite_without_quorum",
-                        "a two-node cluster without quorum cannot admit an empty machine; run 'hasys member replace "
+                        "a two-node cluster without quorum cannot admit an empty machine; run 'hasys node replace "
                         "{node} {node} --address ADDR' instead",
                         node=name,
                     )
@@ -455,7 +457,7 @@ async def recreate_member_dir(name: str) -> None:
         raise Refused(
             msg(
                 "cli_member.not_a_member",
-                "{node} is not a member of this cluster; add it with 'hasys member add {node} --address ADDR'",
+                "{node} is not a member of this cluster; add it with 'hasys node add {node} --address ADDR'",
                 node=name,
             )
         )

@@ -1,4 +1,4 @@
-"""The form of ``hasys member replace`` for a two-node cluster, whose survivor has no majority."""
+"""The form of ``hasys node replace`` for a two-node cluster, whose survivor has no majority."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def _check_request(config: NodeConfig, old: str, new: NewMember) -> None:
             msg(
                 "peer_replacement.same_name",
                 "in a two-node cluster, the new machine takes the name and the role of the lost node; on {node}, run "
-                "'hasys member replace {peer} {peer} --address {address}'",
+                "'hasys node replace {peer} {peer} --address {address}'",
                 node=config.name,
                 peer=peer.name,
                 address=",".join(new.member.addresses),
@@ -103,8 +103,8 @@ def _confirm(plan: ReplacementPlan, *, confirmed: bool, accept_loss: bool) -> No
         warn(
             msg(
                 "peer_replacement.fencing_kept",
-                "warning: Fencing/{node} addresses the previous machine; if the hardware has changed, correct it with "
-                "'hasys edit fencing {node}' as soon as {node} has joined",
+                "warning: Fencing/{node} addresses the previous machine; if the hardware has changed, correct it "
+                "with 'hasys config edit fencing {node}' as soon as {node} has joined",
                 node=peer,
             )
         )

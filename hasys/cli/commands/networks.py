@@ -1,4 +1,4 @@
-"""The ``hasys networks`` command, which shows the heartbeat state of each network between each pair of nodes."""
+"""The ``hasys doctor networks`` command, which shows the heartbeat state of each network between each pair of nodes."""
 
 from __future__ import annotations
 

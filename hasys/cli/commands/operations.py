@@ -20,10 +20,10 @@ from hasys.api.schema.unfinished_commands import NAME_PREFIX
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_alone, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat
@@ -127,7 +127,8 @@ def switchover(
     """Move GROUP gracefully to another node.
 
     The group stops on its current node and then starts on the other. The command waits for the result. If the
-    other node differs in a way that would break the service (see 'hasys diff'), the command asks first on a terminal.
+    other node differs in a way that would break the service (see 'hasys doctor diff'), the command asks first on a
+    terminal.
 
     With --at, the switchover starts automatically at that time, at most ten minutes late. Until then, you can withdraw
     it with --cancel.
@@ -447,10 +448,10 @@ undrain = _make_single_argument_command(
 @differences_yes_option
 @operation_options
 def drain(node: str, job_wait: float | None, yes: bool, reason: str, timeout: float) -> None:
-    """Move all groups off NODE, and place none there until 'hasys undrain'.
+    """Move all groups off NODE, and place none there until 'hasys maintenance off --evacuate'.
 
-    If a group would move to a node that differs in a way that would break the service (see 'hasys diff'), the command
-    asks first on a terminal.
+    If a group would move to a node that differs in a way that would break the service (see 'hasys doctor diff'), the
+    command asks first on a terminal.
     """
     drain_node(node, job_wait, yes, reason, timeout)
 
@@ -564,8 +565,8 @@ def _describe_job_wait(operation: pb.Operation) -> str:
         "{message}\nThe service keeps running, and Ctrl-C does not withdraw the move. To interrupt the jobs, run "
         "'{command} --job-wait 0s'. To withdraw the move, run '{withdrawal}'.",
         message=get_prose(operation.status, "message"),
-        command=f"hasys switchover {group} {node}".strip() if group else f"hasys drain {node}",
-        withdrawal=f"hasys cancel {operation.metadata.name}" if group else f"hasys undrain {node}",
+        command=f"hasys switchover {group} {node}".strip() if group else f"hasys maintenance on {node} --evacuate",
+        withdrawal=f"hasys cancel {operation.metadata.name}" if group else f"hasys maintenance off {node} --evacuate",
     )
 
 

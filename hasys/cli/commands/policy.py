@@ -1,4 +1,4 @@
-"""The ``hasys policy`` commands, which show and change the policy of a running two-node cluster."""
+"""The ``hasys cluster policy`` commands, which show and change the policy of a running two-node cluster."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def show(output: str) -> None:
     metavar="PATH",
     default="",
     help="Storage for the policy arbiter: a shared disk, a directory or file on a mounted NFS or SMB share, or "
-    "s3://BUCKET[/PREFIX]. A path must be the same on both nodes. See 'hasys docs arbiter'.",
+    "s3://BUCKET[/PREFIX]. A path must be the same on both nodes. See 'hasys help arbiter'.",
 )
 @bucket_options
 @click.option("-y", "--yes", is_flag=True, help="Confirm the conditions of gateway, or the risk of alone-allowed.")

@@ -11,8 +11,8 @@ import click
 
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.command_table import NODE_COMMANDS
-from hasys.cli.former_names import renamed_option
 from hasys.cli.lazy_group import PartlyLazyGroup, TableGroup
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -41,7 +41,7 @@ node = TableGroup(
 def witness() -> None:
     """Run a witness, which votes but runs no groups.
 
-    One machine can be the witness of many clusters. See 'hasys docs shared-witness'.
+    One machine can be the witness of many clusters. See 'hasys help shared-witness'.
     """
 
 
@@ -64,7 +64,7 @@ def guard() -> None:
 def telemetry() -> None:
     """Run the exporter of metrics and traces.
 
-    It must be enabled in node.yaml. See 'hasys docs monitoring'.
+    It must be enabled in node.yaml. See 'hasys help monitoring'.
     """
 
 
@@ -72,7 +72,7 @@ def telemetry() -> None:
 def health() -> None:
     """Run the health endpoint for external load balancers.
 
-    It reports whether a group is serving on this node, and must be enabled in node.yaml. See 'hasys docs
+    It reports whether a group is serving on this node, and must be enabled in node.yaml. See 'hasys help --manual
     external-load-balancers'.
     """
 
@@ -150,7 +150,7 @@ def node_hand_over(path: Path) -> None:
 @click.argument("step")
 @click.argument("arguments")
 def node_volume(step: str, arguments: str) -> None:
-    """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
+    """Run one step of 'hasys data volume' on this node. That command invokes this one on each node."""
     from hasys.node.step_runner import serve_step
     from hasys.node.volumes.step_command import get_handlers
 
@@ -192,7 +192,7 @@ def node_backup_setup(step: str, arguments: str) -> None:
 @click.argument("job_id", metavar="ID")
 @click.argument("command", nargs=-1)
 def node_job(step: str, job_id: str, command: tuple[str, ...]) -> None:
-    """Run one step of 'hasys rolling' on this node. That command invokes this one on each node."""
+    """Run one step of 'hasys cluster patch' on this node. That command invokes this one on each node."""
     from hasys.node.config_discovery import load_local_config
     from hasys.node.jobs import get_handlers
     from hasys.node.step_runner import serve_step
@@ -210,13 +210,13 @@ def node_job(step: str, job_id: str, command: tuple[str, ...]) -> None:
     required=True,
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="File to write the store's final state to, for 'hasys restore'.",
+    help="File to write the store's final state to, for 'hasys cluster restore'.",
 )
 def store_hold(path: Path, file: Path) -> None:
     """Keep this member's store stopped until Ctrl-C.
 
     The member's groups keep running until their leases expire. While the stores of all members are held, you can
-    migrate the state to or from etcd. See 'hasys docs etcd'.
+    migrate the state to or from etcd. See 'hasys help etcd'.
     """
     from hasys.cli.output_translation import echo
     from hasys.node.supervision.store_stop_for_migration import stop_store_and_hold_lock

@@ -1,4 +1,4 @@
-"""``hasys quarantine``: list, inspect, export and delete the data that this node has quarantined.
+"""``hasys data quarantine``: list, inspect, export and delete the data that this node has quarantined.
 
 The commands read the node's own index and need neither a majority nor a running agent.
 """
@@ -136,7 +136,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
         print_message(
             msg(
                 "cli_quarantine.hidden_by_mount",
-                "a mount hides this path; to read the files, run 'hasys quarantine export {id} DIRECTORY'",
+                "a mount hides this path; to read the files, run 'hasys data quarantine export {id} DIRECTORY'",
                 id=entry.id,
             )
         )

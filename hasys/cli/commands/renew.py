@@ -1,4 +1,4 @@
-"""The ``hasys renew`` and ``hasys upgrade`` commands, which restart this machine's processes after an upgrade."""
+"""The ``hasys renew`` and ``hasys node upgrade`` commands, which restart this machine's processes after an upgrade."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     are Ready and the groups are redundant again. The programs of the groups are not affected. The packages run this
     command automatically after an upgrade.
 
-    'hasys upgrade' is the same as 'hasys renew --needed'. To renew certificates, use 'hasys cert renew'.
+    'hasys node upgrade' is the same as 'hasys renew --needed'. To renew certificates, use 'hasys cluster cert renew'.
     """
     members = upgrade_restart.find_installed_members(unit_dir, warn)
     if remove:
@@ -81,7 +81,7 @@ def upgrade(ctx: click.Context, unit_dir: Path, dry_run: bool, output: str) -> N
 
     This command downloads nothing, so install the new version first. It then restarts hasys's own processes that still
     run the old version, one at a time, while the groups keep running. It is the same as 'hasys renew --needed'. The
-    .deb and .rpm packages do this automatically. For all steps, see 'hasys docs upgrade'.
+    .deb and .rpm packages do this automatically. For all steps, see 'hasys help --manual upgrade'.
 
     To upgrade a group to a later version of its module, use 'hasys module upgrade'.
     """

@@ -1,4 +1,4 @@
-"""The ``hasys replica`` commands, which repair the replicas of databases and directories."""
+"""The ``hasys data`` commands, which repair the replicas of databases and directories."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
     echo(
         msg(
             "cli_replica.rebuilt",
-            "the replica of {group} on {node} is rebuilt; 'hasys quarantine list' on {node} shows its old data",
+            "the replica of {group} on {node} is rebuilt; 'hasys data quarantine list' on {node} shows its old data",
             group=group,
             node=node,
         )

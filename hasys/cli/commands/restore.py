@@ -1,4 +1,4 @@
-"""The ``hasys restore`` command."""
+"""The ``hasys cluster restore`` command."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -60,8 +60,8 @@ def restore(
     """Restore the cluster from a backup.
 
     Stop hasys on every member that still runs, and run this command on one server. It puts back any keys that the
-    machine has lost, replaces the cluster state, and starts hasys. Then run 'hasys restore --rejoin' on each other
-    member. Changes to the cluster state since the backup are lost. The data of your services is not changed.
+    machine has lost, replaces the cluster state, and starts hasys. Then run 'hasys cluster restore --rejoin' on each
+    other member. Changes to the cluster state since the backup are lost. The data of your services is not changed.
 
     If all members are running, --all-members does all these steps, and the web managers stay enrolled.
 
@@ -71,16 +71,18 @@ def restore(
         raise click.UsageError(
             msg(
                 "cli_restore.all_members_alone",
-                "--all-members takes no --rejoin, --ca-only, --home, --node or --config",
+                "--all-members takes no --rejoin, --ca-only, --base-dir, --node or --config",
             )
         )
     if rejoin and (files or ca_only or home or node):
-        raise click.UsageError(msg("cli_restore.rejoin_alone", "--rejoin takes no FILE, --ca-only, --home or --node"))
+        raise click.UsageError(
+            msg("cli_restore.rejoin_alone", "--rejoin takes no FILE, --ca-only, --base-dir or --node")
+        )
     if not rejoin and not files:
         raise click.UsageError(msg("cli_restore.file_required", "specify the backup FILE, or --rejoin"))
     if path is not None and (ca_only or home or node):
         raise click.UsageError(
-            msg("cli_restore.config_alone", "--config cannot be combined with --ca-only, --home or --node")
+            msg("cli_restore.config_alone", "--config cannot be combined with --ca-only, --base-dir or --node")
         )
     if path is not None and not rejoin:
         _fill_data_directory(files, path, passphrase_file)
@@ -161,7 +163,7 @@ def _confirm(plan: RestorePlan, yes: bool) -> None:
             msg(
                 "cli_restore.lost_members",
                 "warning: these members are not in the backup and may have the newest data, so add them again before "
-                "you force a group to start (see 'hasys docs backup'): {names}",
+                "you force a group to start (see 'hasys help --manual backup'): {names}",
                 names=", ".join(plan.lost_members),
             )
         )
@@ -174,12 +176,18 @@ def _confirm(plan: RestorePlan, yes: bool) -> None:
 
 def _print_next_steps(plan: RestorePlan) -> None:
     if plan.others:
-        echo(msg("cli_restore.next_rejoin", "Next, on {names}: hasys restore --rejoin", names=", ".join(plan.others)))
+        echo(
+            msg(
+                "cli_restore.next_rejoin",
+                "Next, on {names}: hasys cluster restore --rejoin",
+                names=", ".join(plan.others),
+            )
+        )
         echo(
             msg(
                 "cli_restore.next_invite",
-                "For a member that has lost its disk, run 'hasys invite NAME' here instead. If a server stays down, "
-                "'hasys status' shows how to start its groups without it.",
+                "For a member that has lost its disk, run 'hasys node invite NAME' here instead. If a server stays "
+                "down, 'hasys status' shows how to start its groups without it.",
             )
         )
     _print_manager_advice(plan.backup)

@@ -1,4 +1,4 @@
-"""The ``hasys rolling -- COMMAND`` command."""
+"""The ``hasys cluster patch -- COMMAND`` command."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ import click
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, relax_default_timeout, run_with_client
 from hasys.cli.cluster_context_selection import context_option, require_context_path
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.node.installation import rolling_resume_unit
@@ -83,7 +83,10 @@ def rolling(
         )
     if not (action or command or reboot):
         raise click.UsageError(
-            msg("cli_rolling.command_required", "specify a command or --reboot: hasys rolling -- apt-get -y upgrade")
+            msg(
+                "cli_rolling.command_required",
+                "specify a command or --reboot: hasys cluster patch -- apt-get -y upgrade",
+            )
         )
     file = PlanFile(require_context_path())
     if action == "status":
@@ -106,7 +109,7 @@ def _prepare(
         raise Refused(
             msg(
                 "cli_rolling.unfinished",
-                "an earlier run is unfinished; run 'hasys rolling --continue' or 'hasys rolling --abort'",
+                "an earlier run is unfinished; run 'hasys cluster patch --continue' or 'hasys cluster patch --cancel'",
             )
         )
 
@@ -155,8 +158,8 @@ def _execute(file: PlanFile, plan: RollingPlan, timeout: float) -> None:
             echo(
                 msg(
                     "cli_rolling.local_reboot",
-                    "this machine reboots now, and the run continues after the boot; follow it with "
-                    "'hasys rolling --status'",
+                    "this machine reboots now, and the run continues after the boot; follow it with 'hasys cluster "
+                    "patch --status'",
                 )
             )
         return is_local
@@ -195,7 +198,13 @@ def _abort(file: PlanFile) -> None:
         run_with_client(lambda cluster: dismiss(cluster, _SUBJECT))
     echo(msg("cli_rolling.aborted", "the run is forgotten"))
     if plan.node:
-        echo(msg("cli_rolling.maybe_drained", "if {node} is drained, run 'hasys undrain {node}'", node=plan.node))
+        echo(
+            msg(
+                "cli_rolling.maybe_drained",
+                "if {node} is drained, run 'hasys maintenance off {node} --evacuate'",
+                node=plan.node,
+            )
+        )
 
 
 def _print_status(file: PlanFile) -> None:
@@ -225,11 +234,11 @@ def _print_status(file: PlanFile) -> None:
 
 def _advice(plan: RollingPlan) -> str:
     if not plan.node:
-        return msg("cli_rolling.advice", "to continue, run 'hasys rolling --continue'")
+        return msg("cli_rolling.advice", "to continue, run 'hasys cluster patch --continue'")
     return msg(
         "cli_rolling.advice_node",
-        "{node} stays out of service; run 'hasys rolling --continue' to resume there, and add --skip {node} if you "
-        "have finished it by hand",
+        "{node} stays out of service; run 'hasys cluster patch --continue' to resume there, and add --skip {node} if "
+        "you have finished it by hand",
         node=plan.node,
     )
 

@@ -1,4 +1,4 @@
-"""The ``hasys run NODE -- COMMAND`` command."""
+"""The ``hasys node exec NODE -- COMMAND`` command."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, re
     """Run COMMAND on NODE (administrators only).
 
     Prints the end of the command's output. Options must come before NODE. Everything after NODE is the command, which
-    runs without a shell, as in: hasys run n1 -- systemctl restart nginx.
+    runs without a shell, as in: hasys node exec n1 -- systemctl restart nginx.
 
     The history records the user, the command, its exit status and the last 4 KiB of its output. Exit status 1 means
     that the command failed.
@@ -40,7 +40,7 @@ def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, re
         raise click.UsageError(concat("--timeout: ", e)) from None
     argv = command[1:] if command[0] == "--" else command
     if not argv:
-        raise click.UsageError(msg("cli_run.command_required", "specify a command: hasys run NODE -- COMMAND"))
+        raise click.UsageError(msg("cli_run.command_required", "specify a command: hasys node exec NODE -- COMMAND"))
     spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, user=user, reason=reason)
     spec.timeout.CopyFrom(limit)
     operation = run_with_client(

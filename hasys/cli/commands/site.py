@@ -1,4 +1,4 @@
-"""The ``hasys site`` commands, which let another site take over and resolve the situations that follow from that."""
+"""``hasys cluster site``: let another site take over, and resolve the situations that follow from that."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _YES_OPTION = click.option("-y", "--yes", is_flag=True, help="Do not ask for con
 def site() -> None:
     """Manage disaster recovery between sites.
 
-    Another site can take over when the primary site is lost. See 'hasys docs disaster-recovery'.
+    Another site can take over when the primary site is lost. See 'hasys help disaster-recovery'.
     """
 
 

@@ -1,4 +1,4 @@
-"""The ``hasys site checklist`` command, which prints a one-page disaster recovery checklist for this cluster."""
+"""``hasys cluster site checklist``: print the steps for a takeover by another site."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def checklist(site: str, call: Sequence[str]) -> None:
     """Print a one-page checklist for the loss of the primary site.
 
     The page lists the steps by which SITE takes over, and is meant for the server room. Print it while the cluster is
-    healthy, and again after each change: hasys site checklist | lp. For Korean, set HASYS_LANG=ko.
+    healthy, and again after each change: hasys cluster site checklist | lp. For Korean, set HASYS_LANG=ko.
     """
     status, addresses, dns_names = run_with_client(_fetch_checklist_data)
     for line in render_checklist(status, _choose_recovery_node(status, site), addresses, dns_names, call):
@@ -68,7 +68,7 @@ def _choose_recovery_node(status: api.StatusResponse, site: str) -> api.NodeView
             if sites
             else msg(
                 "cli_checklist.single_site",
-                "all nodes are at one site; add a node at another site with 'hasys member add --site'",
+                "all nodes are at one site; add a node at another site with 'hasys node add --site'",
             )
         )
     return candidates[0]
@@ -118,11 +118,11 @@ def render_checklist(
             node=recovery_node.name,
         )
     )
-    yield "        hasys site recover"
+    yield "        hasys cluster site recover"
     yield from _note_lines(
         msg("cli_checklist.recover_early", "It requires 10 minutes without contact. If you know the others are off:")
     )
-    yield "        hasys site recover --others-are-off"
+    yield "        hasys cluster site recover --others-are-off"
     yield from _step_lines(msg("cli_checklist.check_groups", "Each of these must be Running in 'hasys status':"))
     yield from _recoverable_group_lines(status, recovery_node, addresses, dns_names)
     yield ""
@@ -131,19 +131,22 @@ def render_checklist(
         msg("cli_checklist.power_on", "Power on its servers. They step down and resync automatically.")
     )
     yield from _note_lines(
-        msg("cli_checklist.do_not_confirm", "While the link is down, its groups wait. Do not run 'hasys site confirm'.")
+        msg(
+            "cli_checklist.do_not_confirm",
+            "While the link is down, its groups wait. Do not run 'hasys cluster site confirm'.",
+        )
     )
     yield from _step_lines(
         msg("cli_checklist.yield", "If 'hasys status' shows both sites serving, on the site that is to stop:")
     )
-    yield "        hasys site yield"
+    yield "        hasys cluster site yield"
     yield from _step_lines(
         msg("cli_checklist.move_back", "When all nodes are Ready, move back at a quiet time. It asks first:")
     )
     primary_node = next(
         (node.name for node in status.nodes if node.site == cluster.home and node.role != "Witness"), ""
     )
-    yield f"        hasys site move {cluster.home or primary_node}"
+    yield f"        hasys cluster site move {cluster.home or primary_node}"
     yield ""
     yield translate(
         msg(

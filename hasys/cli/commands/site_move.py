@@ -1,4 +1,4 @@
-"""The ``hasys site move`` command."""
+"""The ``hasys cluster site move`` command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ``hasys support`` command, which collects diagnostic data without secrets into one archive."""
+"""The ``hasys doctor support`` command, which collects diagnostic data without secrets into one archive."""
 
 from __future__ import annotations
 

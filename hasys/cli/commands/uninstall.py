@@ -1,4 +1,4 @@
-"""The ``hasys uninstall`` command, which is ``hasys install --remove`` for this machine's member."""
+"""The ``hasys node uninstall`` command, which is ``hasys install --remove`` for this machine's member."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
     'hasys install --config FILE --remove', and 'hasys install --config FILE --start' undoes it.
 
     The machine remains a member of its cluster, and counts as down. To take it out of a cluster that keeps running, use
-    'hasys leave' instead. For all steps, see 'hasys docs uninstall'.
+    'hasys node leave' instead. For all steps, see 'hasys help --manual uninstall'.
     """
     config = load_local_config(path)
     if asyncio.run(was_removed(config)):
@@ -41,7 +41,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
             node=config.name,
             cluster=config.cluster,
         )
-        next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys docs uninstall'")
+        next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys help --manual uninstall'")
     else:
         if config.me.runs_groups:
             from hasys.node.restored_data import check_no_restore  # A witness may run on Windows.
@@ -57,8 +57,8 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
         )
         next_steps = msg(
             "cli_uninstall.next_steps",
-            "to end its membership, run 'hasys member remove {node}' on another server; to remove the program, see "
-            "'hasys docs uninstall'",
+            "to end its membership, run 'hasys node remove {node}' on another server; to remove the program, see "
+            "'hasys help --manual uninstall'",
             node=config.name,
         )
     if not yes:

@@ -1,4 +1,4 @@
-"""The ``hasys what-if`` command, and the ``--dry-run`` option of the commands that request an operation."""
+"""The ``hasys doctor what-if`` command, and the ``--dry-run`` option of the commands that request an operation."""
 
 from __future__ import annotations
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import parse_token
-from hasys.cli.former_names import renamed_option
 from hasys.cli.output_translation import echo, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.node import paths as node_paths
@@ -31,8 +31,8 @@ from hasys.util.files import ensure_private_directory
 def join(token: str | None, home: Path | None) -> None:
     """Join this machine to a cluster as its witness.
 
-    'hasys init', 'hasys invite' and 'hasys member add' print the command to run here. It fetches the keys and settings
-    of the witness, installs a Windows service and starts it. If it is interrupted, run it again to resume.
+    'hasys init', 'hasys node invite' and 'hasys node add' print the command to run here. It fetches the keys and
+    settings of the witness, installs a Windows service and starts it. If it is interrupted, run it again to resume.
     """
     parsed_token = parse_token(token or click.prompt("Token"))
     require_administrator()

@@ -46,7 +46,7 @@ def list_(output: str) -> None:
         echo(
             msg(
                 "cli_witness.no_clusters",
-                "this machine has no shared witness; 'hasys member here' lists its separate members",
+                "this machine has no shared witness; 'hasys node here' lists its separate members",
             )
         )
 
@@ -74,7 +74,7 @@ def add(path: Path) -> None:
 def remove(name: str, force: bool, yes: bool) -> None:
     """Remove a cluster from the shared witness, and delete its keys and data.
 
-    Run 'hasys member remove' on a node of that cluster first. The other clusters are not affected.
+    Run 'hasys node remove' on a node of that cluster first. The other clusters are not affected.
     """
     path = Registry().path_of(name)
     config = None if force else load(path)

@@ -29,6 +29,7 @@ from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
+from hasys.model.former_names import respell_command_line
 from hasys.node.config_discovery import load_local_config
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name, stop_service
 from hasys.node.recovery import lone_node
@@ -48,7 +49,7 @@ def menu(config_path: Path | None) -> None:
     """Operate this node from a numbered menu: start, stop, process status and repair.
 
     The menu works on any terminal, without a majority, and while hasys is stopped. It prints each command that it runs,
-    and asks for confirmation before it interrupts a service or can lose data. See 'hasys docs console-menu'.
+    and asks for confirmation before it interrupts a service or can lose data. See 'hasys help console-menu'.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise Refused(msg("menu.needs_terminal", "the menu needs a terminal; in a script, use the other commands"))
@@ -131,7 +132,7 @@ class ConsoleMenu:
             echo(msg("menu.repairs_available", "available repairs: {count}", count=len(repairs)))
 
     def _run_command(self, *args: str) -> None:
-        click.echo(f"$ hasys {shlex.join(args)}")
+        click.echo("$ " + respell_command_line(f"hasys {shlex.join(args)}"))
         if args[0] == "quarantine" or (args[0] == "recover" and isinstance(self._member, NodeConfig)):
             args = (*args, "--config", str(self._local_member().path))
         # Ctrl-C is for the command alone. Unlike SIG_IGN, a handler is not inherited.
@@ -149,7 +150,7 @@ class ConsoleMenu:
         if situation.status is None:
             raise Refused(situation.error)
         if not situation.status.groups:
-            raise Refused(msg("menu.no_groups", "the cluster has no groups; see 'hasys docs protect-a-service'"))
+            raise Refused(msg("menu.no_groups", "the cluster has no groups; see 'hasys help protect-a-service'"))
         width = max(len(group.name) for group in situation.status.groups)
         group = _choose(
             [(f"{g.name:{width}}  {translate(g.phase)}  {g.active}".rstrip(), g) for g in situation.status.groups]

@@ -49,7 +49,7 @@ _EXPLAINED_BOUND_SECONDS = 10
 """A bound of this length consists mostly of timeouts, so it says little about the usual duration of a failover."""
 _BOUND_NOTE = msg(
     "status_view.bound_note",
-    "BOUND is the limit that the timeouts put on a failover; 'hasys what-if NODE' shows the expected time.",
+    "BOUND is the limit that the timeouts put on a failover; 'hasys doctor what-if NODE' shows the expected time.",
 )
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
@@ -139,14 +139,14 @@ def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
             _translated_text(
                 msg(
                     "status_view.competing_site",
-                    "{node} has taken over and is also serving; run 'hasys site yield'",
+                    "{node} has taken over and is also serving; run 'hasys cluster site yield'",
                     node=cluster.rival,
                 ),
                 style="bold red",
             )
         ]
     elif cluster.behind and cluster.quorum and not cluster.heir:
-        move_command = f"hasys site move {cluster.home or cluster.leader}"
+        move_command = f"hasys cluster site move {cluster.home or cluster.leader}"
         items += [
             _translated_text(
                 msg(
@@ -162,7 +162,8 @@ def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
             _translated_text(
                 msg(
                     "status_view.site_switchover",
-                    "site switchover to {node} is in progress; if that member is lost, run 'hasys site recover'",
+                    "site switchover to {node} is in progress; if that member is lost, run 'hasys cluster site "
+                    "recover'",
                     node=cluster.heir,
                 ),
                 style="bold red",
@@ -197,7 +198,7 @@ def format_detection(cluster: api.ClusterView) -> str:
         )
     return msg(
         "status_view.detection_differs",
-        "detection {duration} (not the configured {detection}; see 'hasys docs failure-detection')",
+        "detection {duration} (not the configured {detection}; see 'hasys help failure-detection')",
         duration=actual,
         detection=str(detection),
     )

@@ -1,4 +1,4 @@
-"""Formatting of drill reports for ``hasys status`` and ``hasys drill``."""
+"""Formatting of drill reports for ``hasys status`` and ``hasys doctor drill``."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from hasys.v1 import objects_pb2 as pb
 
 def format_overdue_drill(group: str) -> str:
     return msg(
-        "drill_summary.group_overdue", "the last drill is too old; run 'hasys drill {group}' for details", group=group
+        "drill_summary.group_overdue",
+        "the last drill is too old; run 'hasys doctor drill {group}' for details",
+        group=group,
     )
 
 

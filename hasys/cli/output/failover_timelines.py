@@ -1,4 +1,4 @@
-"""Render the timelines of ``hasys history GROUP`` as tables, as JSON, and as an SVG image for light and dark themes."""
+"""Render the timelines of ``hasys events --history`` as tables, as JSON, and as an SVG image for either theme."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Show the states that a lost node last reported as ``Unknown`` in ``hasys get`` and ``hasys describe``."""
+"""Show the states that a lost node last reported as ``Unknown`` in ``hasys config get`` and ``hasys describe``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ``--previous`` option of ``hasys get``, which recovers earlier versions of objects from their change events."""
+"""``hasys config get --previous``, which recovers earlier versions of objects from their change events."""
 
 from __future__ import annotations
 

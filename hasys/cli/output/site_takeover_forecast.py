@@ -1,4 +1,4 @@
-"""The forecast that ``hasys site recover`` prints for each group: the node on which it starts, and the data it
+"""The forecast that ``hasys cluster site recover`` prints for each group: the node on which it starts, and the data it
 loses.
 """
 

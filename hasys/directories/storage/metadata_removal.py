@@ -57,7 +57,7 @@ def not_released_error(name: str, node: str) -> Refused:
     return Refused(
         msg(
             "unprotect.not_released_on",
-            "the agent has not released {name}; see 'hasys logs {node}'",
+            "the agent has not released {name}; see 'hasys node logs {node}'",
             name=name,
             node=node,
         )

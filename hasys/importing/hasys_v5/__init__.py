@@ -110,7 +110,7 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     _report_init_command(result, settings, options)
     for name, setting in settings.items():
         hint = hint_for(name) or msg(
-            "import_v5.no_equivalent", "no equivalent setting; 'hasys get -o yaml' shows the available settings"
+            "import_v5.no_equivalent", "no equivalent setting; 'hasys config get -o yaml' shows the available settings"
         )
         result.record_untranslated(
             msg(
@@ -248,7 +248,7 @@ def _report_init_command(result: ImportResult, settings: dict[str, Assignment], 
         msg(
             "import_v5.init_command",
             "these settings define the cluster{hint}: hasys init --cluster {cluster} --node "
-            "{first}={first_addresses} --node {second}={second_addresses} --witness w=ADDRESS --out {cluster}",
+            "{first}={first_addresses} --node {second}={second_addresses} --witness w=ADDRESS --save-to {cluster}",
             hint=rename_hint,
             cluster=cluster,
             first=first,

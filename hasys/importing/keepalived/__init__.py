@@ -94,8 +94,8 @@ def translate(
             msg(
                 "keepalived.compare_nodes",
                 "EVERY node gets the scripts, arguments, checks and routes of this file; if another node's differ, "
-                "such as in a peer's address, move that into a script. 'hasys adopt keepalived --dry-run' compares "
-                "the nodes",
+                "such as in a peer's address, move that into a script. 'hasys protect --from keepalived --dry-run' "
+                "compares the nodes",
             )
         )
     used_by_others = {number for other in other_settings.values() for number in other.used_lines}

@@ -54,7 +54,7 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
             msg(
                 "pacemaker_import.quorum",
                 "hasys stops the groups without a majority, whatever no-quorum-policy says; two nodes need a witness "
-                "or a two-node policy (see 'hasys docs two-nodes')",
+                "or a two-node policy (see 'hasys help two-nodes')",
             ),
             setting.line if setting else 0,
         )
@@ -75,7 +75,8 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
     result.record_behavior_difference(
         msg(
             "pacemaker_import.stop_first",
-            "Pacemaker must not manage these resources alongside hasys; stop it first, or use 'hasys adopt pacemaker'",
+            "Pacemaker must not manage these resources alongside hasys; stop it first, or use 'hasys protect --from "
+            "pacemaker'",
         )
     )
 
@@ -88,7 +89,10 @@ def _report(settings: Settings, owner: str, result: PacemakerImport, *, is_label
         value = "false" if value in ("off", "no") else "true" if value in ("on", "yes") else value
         reason, severity = no_equivalent(), Severity.SETTING
         if name in ("standby", "maintenance", "maintenance-mode") and parse_boolean(value, False):
-            reason = msg("pacemaker_import.state", "is a state, not a field; use 'hasys drain' or 'hasys maintenance'")
+            reason = msg(
+                "pacemaker_import.state",
+                "is a state, not a field; use 'hasys maintenance on --evacuate' or 'hasys maintenance'",
+            )
         elif name == "failure-timeout":
             reason = msg(
                 "pacemaker_import.failure_timeout", "hasys retries a node ten minutes after the group failed there"

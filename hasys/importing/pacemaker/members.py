@@ -89,7 +89,7 @@ def avoid_standby_nodes(config: Configuration, member: Member, result: Pacemaker
         text = msg(
             "pacemaker_import.standby_node",
             "{node} is in standby, so no group will fail over to it; end the standby first, or later remove its "
-            "'takeover: Manual' and add it to the farms with 'hasys edit group'",
+            "'takeover: Manual' and add it to the farms with 'hasys config edit group'",
             node=result.nodes[node.name],
         )
         member.report.record_behavior_difference(text, node.line)

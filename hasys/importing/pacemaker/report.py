@@ -93,8 +93,8 @@ class PacemakerImport(ImportResult):
                 msg(
                     "pacemaker_import.not_equivalent",
                     "hasys would not behave as Pacemaker does, so nothing was imported:\n{reasons}\nchange the "
-                    "configuration or a copy of it; to correct the manifests yourself, run 'hasys import pacemaker "
-                    "--force'",
+                    "configuration or a copy of it; to correct the manifests yourself, run 'hasys config import "
+                    "pacemaker --force'",
                     reasons=join_texts("\n", reasons),
                 )
             )

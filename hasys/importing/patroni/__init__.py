@@ -94,7 +94,7 @@ def translate(
     result.record_behavior_difference(
         msg(
             "import_patroni.required_settings",
-            "hasys overrides a few parameters, such as ssl and fsync; see 'hasys docs postgresql-settings'",
+            "hasys overrides a few parameters, such as ssl and fsync; see 'hasys help postgresql-settings'",
         )
     )
     if local.text("consul", "register_service").lower() in _TRUE:

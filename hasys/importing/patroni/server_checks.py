@@ -77,7 +77,7 @@ def _check_version(bin_dir: str, data_dir: str) -> None:
             msg(
                 "import_patroni.old_data",
                 "the data directory is named after PostgreSQL {version}; upgrade to {oldest} or later first, or, if "
-                "the name is outdated, run 'hasys import' as root on a member",
+                "the name is outdated, run 'hasys config import' as root on a member",
                 version=match[1],
                 oldest=OLDEST_VERSION,
             )

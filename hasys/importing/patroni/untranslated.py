@@ -22,7 +22,7 @@ _REASONS_BY_KEYS = {
         "import_patroni.rest_api", "only the health checks of the REST API remain; hasys has its own API"
     ),
     "log": msg("import_patroni.log", "the log of hasys is configured in node.yaml"),
-    "watchdog": msg("import_patroni.watchdog", "configure the watchdog in node.yaml; see 'hasys docs fencing'"),
+    "watchdog": msg("import_patroni.watchdog", "configure the watchdog in node.yaml; see 'hasys help fencing'"),
     "ttl loop_wait retry_timeout": msg(
         "import_patroni.timing", "failure detection is set for the whole cluster, in spec.profile of the Cluster"
     ),
@@ -50,7 +50,7 @@ _REASONS_BY_KEYS = {
         "import_patroni.connect_address", "hasys uses the addresses of the node"
     ),
     "postgresql.bin_dir": msg(
-        "import_patroni.bin_dir", "hasys detects the programs; see 'hasys docs postgresql-layouts'"
+        "import_patroni.bin_dir", "hasys detects the programs; see 'hasys help postgresql-layouts'"
     ),
     "postgresql.create_replica_methods postgresql.create_replica_method postgresql.basebackup postgresql.pgbackrest "
     "postgresql.wal_e postgresql.wal_g postgresql.barman tags.clonefrom": msg(

@@ -121,6 +121,6 @@ def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
     raise Refused(
         msg(
             "manager_api.import_undetected",
-            "cannot tell which product this configuration belongs to; use 'hasys import PRODUCT FILE'",
+            "cannot tell which product this configuration belongs to; use 'hasys config import PRODUCT FILE'",
         )
     )

@@ -67,7 +67,7 @@ class CaReplacement:
             self._report(
                 msg(
                     "ca_replacement.left_behind",
-                    "{node} was left out; when it is running again, run here: hasys cert renew --member {node}",
+                    "{node} was left out; when it is running again, run here: hasys cluster cert renew --member {node}",
                     node=name,
                 )
             )
@@ -89,8 +89,8 @@ class CaReplacement:
             raise Refused(
                 msg(
                     "ca_replacement.members_lost",
-                    "no response from {names}; start every member first, or add --force and later run "
-                    "'hasys cert renew --member NODE' for each one that was left out",
+                    "no response from {names}; start every member first, or add --force and later run 'hasys cluster "
+                    "cert renew --member NODE' for each one that was left out",
                     names=", ".join(sorted(lost)),
                 )
             )

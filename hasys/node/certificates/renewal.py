@@ -3,7 +3,7 @@
 If no server renews it in time, the member warns for weeks that an administrator must do so.
 
 The watching process only reads the clock and small files. The work itself runs as a separate command,
-``hasys cert keep``, so that no long-running process has to load the cryptography library.
+``hasys cluster cert keep``, so that no long-running process has to load the cryptography library.
 """
 
 from __future__ import annotations
@@ -163,7 +163,7 @@ def renew_and_report(
     days = math.floor((period.not_after - now) / SECONDS_PER_DAY)
     if not renewed:
         problem = f"expires in {days} days" if days >= 0 else "has expired, and the other members reject it"
-        advice = f"run 'hasys cert renew --member {config.name}' on the machine that has the CA key"
+        advice = f"run 'hasys cluster cert renew --member {config.name}' on the machine that has the CA key"
         print(
             f"the certificate of {config.name} {problem} ({expires_at:%Y-%m-%d}): {advice}", file=sys.stderr, flush=True
         )

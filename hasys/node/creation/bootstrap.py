@@ -57,8 +57,8 @@ def require_local_member(plan: ClusterPlan) -> None:
         raise Refused(
             msg(
                 "init.no_local_address",
-                "this machine has none of these addresses; run the command on a member, or write the "
-                "directories to --out DIR",
+                "this machine has none of these addresses; run the command on a member, or write the directories to "
+                "--save-to DIR",
             )
         )
 
@@ -122,7 +122,7 @@ def check_ports_free(local_member: Member, join_port: int) -> None:
         raise Refused(
             msg(
                 "init.join_port_in_use",
-                "{address} is in use; choose another --door-port",
+                "{address} is in use; choose another --join-port",
                 address=endpoint(address, join_port),
             )
         )
@@ -152,7 +152,9 @@ def start_service_and_invite_members(
             )
         return invite_members(out, others, join_port) if others else []
     except HasysError as e:
-        remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
+        remaining_steps = (
+            f"hasys install --config {out / local_member.name} --start; hasys node invite {' '.join(others)}"
+        )
         raise Refused(
             msg(
                 "init.incomplete",

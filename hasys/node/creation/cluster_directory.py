@@ -29,9 +29,9 @@ Anyone who has ca.key can issue certificates that the cluster trusts, so protect
 needed to renew certificates (they are valid for two years), to issue new ones and to add or replace members
 (lease.secret is the secret that the stores share):
 
-    hasys cert renew NODE_DIR --ca THIS_DIR
-    hasys cert issue NAME --ca THIS_DIR --out DIR
-    hasys member add NAME --address ADDR --ca THIS_DIR --out DIR
+    hasys cluster cert renew NODE_DIR --ca THIS_DIR
+    hasys cluster cert issue NAME --ca THIS_DIR --save-to DIR
+    hasys node add NAME --address ADDR --ca THIS_DIR --save-to DIR
 """
 
 
@@ -47,7 +47,7 @@ def check_directories_absent(plan: ClusterPlan, out: Path) -> None:
                 msg(
                     "init.directory_exists",
                     "{path} already exists and is not overwritten because its keys may be in use; to start again "
-                    "after a mistake, run 'hasys init --undo', or choose another --out",
+                    "after a mistake, run 'hasys init --undo', or choose another --save-to",
                     path=out / name,
                 )
             )

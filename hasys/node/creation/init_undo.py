@@ -41,7 +41,7 @@ def check_cluster_unused(config: NodeConfig) -> None:
             msg(
                 "init_undo.has_groups",
                 "cluster {cluster} has groups ({names}), so it is not removed; to take only this machine out, run "
-                "'hasys leave', and to remove the cluster, see 'hasys docs uninstall'",
+                "'hasys node leave', and to remove the cluster, see 'hasys help --manual uninstall'",
                 cluster=config.cluster,
                 names=", ".join(groups),
             )
@@ -104,8 +104,8 @@ def _read_local_groups(config: NodeConfig) -> list[str]:
         raise Refused(
             msg(
                 "init_undo.state_unknown",
-                "cannot check whether cluster {cluster} has groups, because it has no leader; see 'hasys docs "
-                "uninstall'",
+                "cannot check whether cluster {cluster} has groups, because it has no leader; see 'hasys help "
+                "--manual uninstall'",
                 cluster=config.cluster,
             )
         )

@@ -258,8 +258,8 @@ def check_members(members: Sequence[Member]) -> None:
         raise ConfigRefused(
             msg(
                 "init.too_many_members",
-                "too many members ({count}): a new cluster can have at most {limit}; add more later with "
-                "'hasys member add'",
+                "too many members ({count}): a new cluster can have at most {limit}; add more later with 'hasys node "
+                "add'",
                 count=len(members),
                 limit=SMALL_CLUSTER_MEMBERS,
             )

@@ -178,8 +178,8 @@ class _EchoTest:
             warnings.append(
                 msg(
                     "router.logs_martians",
-                    "the kernel logs echoes as 'martian source', because log_martians is on; 'hasys docs gateway' has "
-                    "a firewall rule that prevents this",
+                    "the kernel logs echoes as 'martian source', because log_martians is on; 'hasys help gateway' "
+                    "has a firewall rule that prevents this",
                 )
             )
         return warnings

@@ -43,7 +43,7 @@ def check_repository(config_file: Path, group: str, spec: pb.GroupBackup) -> Fin
         anyio.run(Repository(spec.repository, directory).read_id)
     except HasysError as error:
         fix = msg(
-            "doctor.fix_backups", "this node cannot take backups until you fix this; see 'hasys docs data-backup'"
+            "doctor.fix_backups", "this node cannot take backups until you fix this; see 'hasys help data-backup'"
         )
         return Finding(WARN, title, str(error), fix)
     can_delete = _can_delete(spec.repository, directory, backup_secrets.read_set(config_file, spec.secrets))
@@ -62,8 +62,8 @@ def check_repository(config_file: Path, group: str, spec: pb.GroupBackup) -> Fin
         )
         fix = msg(
             "doctor.protect_backups",
-            "an intruder could destroy them, unless the storage keeps snapshots or versions; see "
-            "'hasys docs data-backup'",
+            "an intruder could destroy them, unless the storage keeps snapshots or versions; see 'hasys help "
+            "data-backup'",
         )
     return Finding(WARN if fix else GOOD, title, concat(spec.repository, ": ", detail), fix)
 

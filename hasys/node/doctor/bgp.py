@@ -34,7 +34,7 @@ def check_bgp(config: NodeConfig) -> Iterator[Finding]:
     for address in addresses:
         check = f"BGP {address}"
         if problem := state.session_problem(ip_version(address)):
-            fix = msg("doctor.fix_bgp", "clients cannot reach the address on this node; see 'hasys docs bgp'")
+            fix = msg("doctor.fix_bgp", "clients cannot reach the address on this node; see 'hasys help bgp'")
             yield Finding(WARN, check, problem, fix)
         elif address in held and address not in state.exported:
             yield Finding(WARN, check, state.describe_missing_export(address))

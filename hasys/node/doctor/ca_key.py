@@ -34,7 +34,8 @@ def evaluate_survey(node: str, survey: CaSurvey, *, has_local_key: bool) -> Find
         detail = msg("doctor.ca_key_single", "only on {node}", node=holders[0])
         fix = msg(
             "doctor.ca_key_fetch",
-            "without the key, {holder} could not be replaced after a failure; run 'hasys cert fetch-ca' on {node}",
+            "without the key, {holder} could not be replaced after a failure; run 'hasys cluster cert fetch-ca' on "
+            "{node}",
             holder=holders[0],
             node=candidates[0],
         )

@@ -35,7 +35,7 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
             fix = (
                 msg(
                     "doctor.fix_dns",
-                    "fix this before the group fails over to this node; see 'hasys docs dns-names'",
+                    "fix this before the group fails over to this node; see 'hasys help dns-names'",
                 )
                 if problem
                 else ""
@@ -49,7 +49,7 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
 
 
 def _check_wins_servers(spec: pb.NetbiosNameSpec) -> Iterator[Finding]:
-    fix = msg("doctor.fix_netbios", "fix this before the group fails over to this node; see 'hasys docs netbios-names'")
+    fix = msg("doctor.fix_netbios", "fix this before the group fails over to this node; see 'hasys help netbios-names'")
     for server in spec.wins_servers:
         problem = anyio.run(check_server, server, spec.name.upper())
         yield Finding(

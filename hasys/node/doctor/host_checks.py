@@ -454,7 +454,7 @@ def check_certificate(check: str, path: Path) -> Finding:
     fix = (
         msg(
             "doctor.renew_certificate",
-            "run 'hasys cert renew {path} --ca DIR', or check whether the clock is ahead",
+            "run 'hasys cluster cert renew {path} --ca DIR', or check whether the clock is ahead",
             path=shell_word(path.parent),
         )
         if remaining_days < _EXPIRY_WARNING_DAYS

@@ -32,7 +32,7 @@ def check_groups(groups: Sequence[pb.Group]) -> Iterator[Finding]:
                 ),
                 msg(
                     "doctor.fix_keepalived",
-                    "if keepalived had scripts, checks or routes, revert and adopt again; see 'hasys docs "
+                    "if keepalived had scripts, checks or routes, revert and adopt again; see 'hasys help "
                     "migrate-from-keepalived'",
                 ),
             )

@@ -31,7 +31,7 @@ def check_resources(node: str, objects: Sequence[pb.Object]) -> Iterator[Finding
         if ref.kind == "Group" and not is_instance(ref.name) and node in (n.name for n in obj.group.spec.nodes)
     }
     resources = [obj.ocf_resource for obj in objects if obj.ocf_resource.metadata.group in groups]
-    fix = msg("doctor.fix_ocf", "fix this before the group fails over; see 'hasys docs ocf'")
+    fix = msg("doctor.fix_ocf", "fix this before the group fails over; see 'hasys help --manual ocf'")
     for resource in resources:
         spec, meta = resource.spec, resource.metadata
         title = msg("doctor.check_ocf", "OCF resource {name}", name=f"{meta.group}/{meta.name}")

@@ -23,7 +23,7 @@ def check_policy_change(config: NodeConfig) -> Iterator[Finding]:
     if RoleLock(config.run_dir, "store").is_held() and (change := grpc_event_loop.run(_fetch_change(config))):
         advice = msg(
             "doctor.policy_change",
-            "the change completes by itself when all members run; to cancel it, run 'hasys policy undo'",
+            "the change completes by itself when all members run; to cancel it, run 'hasys cluster policy undo'",
         )
         yield Finding(WARN, _CHECK, change, advice)
 

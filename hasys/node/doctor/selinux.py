@@ -103,7 +103,7 @@ def check_labels(group: str, path: str, contexts: selinux.FileContexts) -> Itera
             path=path,
             actual=actual,
         )
-        fix = msg("selinux.split_directory", "if the service is denied access, see 'hasys docs selinux'")
+        fix = msg("selinux.split_directory", "if the service is denied access, see 'hasys help selinux'")
     else:
         yield Finding(GOOD, "SELinux", f"{path}: {actual}")
         return
@@ -150,5 +150,5 @@ def check_denials(groups: Sequence[ProtectedGroup], denials: Iterable[Mapping[st
                 target=f"{last.get('path') or last.get('name') or last.get('tclass')} "
                 f"({selinux.type_of(last.get('tcontext', ''))})",
             )
-            fix = msg("selinux.explain_denials", "run 'ausearch -m avc -ts yesterday', and see 'hasys docs selinux'")
+            fix = msg("selinux.explain_denials", "run 'ausearch -m avc -ts yesterday', and see 'hasys help selinux'")
             yield Finding(WARN, "SELinux", detail, fix)

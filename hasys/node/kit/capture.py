@@ -127,7 +127,7 @@ def _describe_differences(node: str, group: pb.Group) -> Iterator[str]:
     if keys := [key for key in breaking if not key.startswith((*COVERAGE_PREFIXES, "port:"))]:
         yield msg(
             "kit.differs",
-            "the backup has {names} as on {node}, which differs from the Active; see 'hasys diff {group}'",
+            "the backup has {names} as on {node}, which differs from the Active; see 'hasys doctor diff {group}'",
             names=list_names(keys, 5),
             node=node,
             group=group.metadata.name,

@@ -98,7 +98,7 @@ def read(cluster_dir: Path) -> InvitationList:
         raise ConfigRefused(
             msg(
                 "join_server.invitations_unreadable",
-                "cannot read {path} ({error}); remove it, then run 'hasys invite' again",
+                "cannot read {path} ({error}); remove it, then run 'hasys node invite' again",
                 path=file,
                 error=e,
             )

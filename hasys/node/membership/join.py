@@ -109,9 +109,9 @@ class JoinAttempt:
             raise Refused(
                 msg(
                     "join.wrong_machine",
-                    "this machine has none of the addresses of {member} ({addresses}); run the command on "
-                    "{member}, or configure the address on this machine first. If the address was mistyped, see "
-                    "'hasys docs install'",
+                    "this machine has none of the addresses of {member} ({addresses}); run the command on {member}, "
+                    "or configure the address on this machine first. If the address was mistyped, see 'hasys help "
+                    "--manual install'",
                     member=introduction.member,
                     addresses=", ".join(introduction.addresses),
                 )
@@ -146,8 +146,8 @@ class JoinAttempt:
                     msg(
                         "join.witness_name_taken",
                         "this machine is already the witness of a cluster in {path}; if the token is for another "
-                        "cluster with that name, add --home {path}-2; otherwise, first run "
-                        "'hasys leave --config {config}'",
+                        "cluster with that name, add --base-dir {path}-2; otherwise, first run 'hasys node leave "
+                        "--config {config}'",
                         path=cluster_dir,
                         config=shell_word(next(cluster_dir.glob("*/node.yaml"))),
                     )
@@ -164,8 +164,8 @@ class JoinAttempt:
             raise Refused(
                 msg(
                     "join.already_configured",
-                    "{path} already exists, so this machine was set up before; run 'hasys leave' to remove "
-                    "it from its cluster, or 'hasys init --undo' if that cluster was created by mistake",
+                    "{path} already exists, so this machine was set up before; run 'hasys node leave' to remove it "
+                    "from its cluster, or 'hasys init --undo' if that cluster was created by mistake",
                     path=directory,
                 )
             )

@@ -48,7 +48,7 @@ def invite_members(
                 raise Refused(
                     msg(
                         "join_server.already_listening",
-                        "the join server is already listening on port {port}; omit --door-port",
+                        "the join server is already listening on port {port}; omit --join-port",
                         port=invitation_list.port,
                     )
                 )
@@ -127,7 +127,7 @@ def _open_listeners(config: NodeConfig, port: int) -> list[socket.socket]:
                 listener.close()
             in_use = e.errno == errno.EADDRINUSE
             advice = (
-                msg("join_server.choose_port", "choose another port with 'hasys invite NAME --door-port PORT'")
+                msg("join_server.choose_port", "choose another port with 'hasys node invite NAME --join-port PORT'")
                 if in_use
                 else msg("join_server.check_address", "check that this machine has that address")
             )

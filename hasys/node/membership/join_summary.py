@@ -102,8 +102,8 @@ def describe_groups_without_node(node: str, groups: Sequence[str]) -> str:
     """Return a message that names the groups that will not use a new server, and the command that changes this."""
     return msg(
         "join.groups_without_node",
-        "these groups will not use {node}: {groups}; unless {node} replaces another server, "
-        "run 'hasys member include {node} {groups}'",
+        "these groups will not use {node}: {groups}; unless {node} replaces another server, run 'hasys node include "
+        "{node} {groups}'",
         node=node,
         groups=" ".join(groups),
     )

@@ -28,8 +28,8 @@ def check_quarantine_empty(config: NodeConfig) -> None:
         raise Refused(
             msg(
                 "leave.quarantine_not_empty",
-                "{node} still has quarantined data ({names}); export what you need with 'hasys quarantine "
-                "export', and remove it with 'hasys quarantine delete'",
+                "{node} still has quarantined data ({names}); export what you need with 'hasys data quarantine "
+                "export', and remove it with 'hasys data quarantine delete'",
                 node=config.name,
                 names=", ".join(entry.id for entry in entries),
             )
@@ -86,7 +86,7 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
         raise Refused(
             msg(
                 "leave.still_running",
-                "{node} is no longer a member but is still running on this machine; stop it, then run 'hasys "
+                "{node} is no longer a member but is still running on this machine; stop it, then run 'hasys node "
                 "leave' again",
                 node=config.name,
             )
@@ -115,8 +115,8 @@ async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback
         raise Refused(
             msg(
                 "leave.no_admin_certificate",
-                "{node} has no administrator certificate; run 'hasys member remove {node} --update-groups' on a "
-                "server, then 'hasys leave' here again",
+                "{node} has no administrator certificate; run 'hasys node remove {node} --update-groups' on a "
+                "server, then 'hasys node leave' here again",
                 node=name,
             )
         )

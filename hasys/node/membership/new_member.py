@@ -58,7 +58,7 @@ def create_member_dir(
         raise ConfigRefused(
             msg(
                 "new_member.directory_exists",
-                "{path} already exists and is not overwritten; choose another --out",
+                "{path} already exists and is not overwritten; choose another --save-to",
                 path=target,
             )
         )

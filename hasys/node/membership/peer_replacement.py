@@ -85,7 +85,7 @@ def plan_replacement(config: NodeConfig, new: NewMember) -> ReplacementPlan:
         raise Refused(
             msg(
                 "peer_replacement.directory_in_use",
-                "{path} has the data directory of the previous {node}; move it away, or choose another --out",
+                "{path} has the data directory of the previous {node}; move it away, or choose another --save-to",
                 path=new.out / new.member.name,
                 node=new.member.name,
             )
@@ -223,7 +223,8 @@ def _read_log(config: NodeConfig) -> ClusterStateMachine:
         raise Refused(
             msg(
                 "peer_replacement.no_state",
-                "{node} does not have the complete cluster state; restore a backup, as 'hasys docs backup' describes",
+                "{node} does not have the complete cluster state; restore a backup, as 'hasys help --manual backup' "
+                "describes",
                 node=config.name,
             )
         )
@@ -260,7 +261,8 @@ def _wait(is_done: Callable[[], bool], config: NodeConfig, role: str) -> None:
         raise TimedOut(
             msg(
                 "peer_replacement.process_not_ready",
-                "the {role} of {node} has not adopted the change; see 'hasys logs {node}', then run the command again",
+                "the {role} of {node} has not adopted the change; see 'hasys node logs {node}', then run the command "
+                "again",
                 role=role,
                 node=config.name,
             )

@@ -154,7 +154,8 @@ class Gap:
         if in_use:
             yield msg(
                 "preparation.upgrade_in_use",
-                "{names} must be upgraded, but a group uses it there; run 'hasys drain {node}' first",
+                "{names} must be upgraded, but a group uses it there; run 'hasys maintenance on {node} --evacuate' "
+                "first",
                 names=list_names(sorted(in_use)),
                 node=self._config.name,
             )

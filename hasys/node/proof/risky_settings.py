@@ -230,7 +230,7 @@ def _query(argv: Sequence[str]) -> list[list[str]]:
 def _unreadable(unit: str) -> Risk:
     return Risk(
         msg("risk.unreadable", "hasys cannot log in to {unit} to check that its commits are durable", unit=unit),
-        msg("risk.unreadable_fix", "check the settings that 'hasys docs protect-a-service' lists"),
+        msg("risk.unreadable_fix", "check the settings that 'hasys help protect-a-service' lists"),
     )
 
 

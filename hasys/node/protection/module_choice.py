@@ -63,7 +63,7 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
         raise Refused(
             msg(
                 "protect.use_module",
-                "the module for {unit} needs more than an address; run 'hasys module install {module}'",
+                "the module for {unit} needs more than an address; run 'hasys protect --module {module}'",
                 unit=unit,
                 module=module,
             )

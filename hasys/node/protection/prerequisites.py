@@ -100,7 +100,7 @@ def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, 
         if holder := next((name for name, number in existing.items() if number == account.id), ""):
             yield msg(
                 "protect.id_taken",
-                "{account} needs the ID {id} as on {node}, but {other} has that ID; see 'hasys docs protect-a-service'",
+                "{account} needs the ID {id} as on {node}, but {other} has that ID; see 'hasys help protect-a-service'",
                 account=label,
                 id=account.id,
                 node=source,

@@ -228,7 +228,7 @@ async def _fetch_restored_members(config: NodeConfig) -> Sequence[api.MemberView
         raise Refused(
             msg(
                 "restore.no_restored_member",
-                "no restored cluster responds on {names}; first run 'hasys restore FILE' on one member",
+                "no restored cluster responds on {names}; first run 'hasys cluster restore FILE' on one member",
                 names=", ".join(dict.fromkeys(member.name for member in peers)),
             )
         )
@@ -237,7 +237,7 @@ async def _fetch_restored_members(config: NodeConfig) -> Sequence[api.MemberView
         raise Refused(
             msg(
                 "restore.member_not_in_backup",
-                "{node} is not a member of the restored cluster; run 'hasys member add {node} --address {address}' on "
+                "{node} is not a member of the restored cluster; run 'hasys node add {node} --address {address}' on "
                 "the restored server, and then repeat this command",
                 node=config.name,
                 address=",".join(config.me.addresses),

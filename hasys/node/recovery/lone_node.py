@@ -29,7 +29,7 @@ def fence_groups(config: NodeConfig) -> None:
         agent_restart.announce_stop(config.run_dir)
     timeout = config.initial_cluster_timing().agent_grace + _FENCE_TIMEOUT_SECONDS
     pending = msg(
-        "lone_node.not_fenced_yet", "the groups are not fenced yet; see 'hasys logs {node}'", node=config.name
+        "lone_node.not_fenced_yet", "the groups are not fenced yet; see 'hasys node logs {node}'", node=config.name
     )
     asyncio.run(with_timeout(timeout, _wait_until_fenced(config), lambda: pending))
 

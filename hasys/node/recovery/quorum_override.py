@@ -265,7 +265,7 @@ async def _start_override(
             msg(
                 "local_override.handover",
                 "{group} is in the phase {phase} of a handover between {product} and hasys, in which hasys starts "
-                "nothing; bring the missing nodes back, or see 'hasys docs migration'",
+                "nothing; bring the missing nodes back, or see 'hasys help migration'",
                 group=request.group,
                 phase=phase.value,
                 product=group.status.adoption.product,

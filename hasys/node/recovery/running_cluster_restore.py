@@ -105,7 +105,7 @@ async def _inspect_cluster(
             raise Refused(
                 msg(
                     "restore.not_automatic",
-                    "{reason}, so nothing was changed; restore each member by hand (see 'hasys docs backup')",
+                    "{reason}, so nothing was changed; restore each member by hand (see 'hasys help --manual backup')",
                     reason=reason,
                 )
             )
@@ -176,7 +176,7 @@ def _incomplete_error(reason: str) -> TimedOut:
     return TimedOut(
         msg(
             "restore.timed_out",
-            "the restore is incomplete, because {reason}; finish it by hand (see 'hasys docs backup')",
+            "the restore is incomplete, because {reason}; finish it by hand (see 'hasys help --manual backup')",
             reason=reason,
         )
     )

@@ -61,7 +61,7 @@ def load_recovering_member(path: Path | None) -> NodeConfig:
         raise Refused(
             msg(
                 "site_takeover.member_has_no_log",
-                "{node} has no replica of the log; run this command on a member that has one (see 'hasys member list')",
+                "{node} has no replica of the log; run this command on a member that has one (see 'hasys node list')",
                 node=members[0].name,
             )
         )

@@ -115,7 +115,8 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
         raise Refused(
             msg(
                 "peer_replacement.no_state",
-                "{node} does not have the complete cluster state; restore a backup, as 'hasys docs backup' describes",
+                "{node} does not have the complete cluster state; restore a backup, as 'hasys help --manual backup' "
+                "describes",
                 node=config.name,
             )
         )

@@ -14,6 +14,7 @@ from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import HasysError, Refused
+from hasys.model.former_names import respell_command_line
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util.files import replace_file
 from hasys.util.role_lock import RoleLock
@@ -50,8 +51,8 @@ def find_restore(context: Path) -> pb.UnfinishedCommand | None:
 def describe_restore(record: pb.UnfinishedCommand) -> str:
     text = msg(
         "unfinished_command.restore",
-        "'hasys restore --all-members' stopped this member at {time} and has not finished; "
-        "if it is no longer running, run here:",
+        "'hasys cluster restore --all-members' stopped this member at {time} and has not finished; if it is no "
+        "longer running, run here:",
         time=format_time(record.since),
     )
-    return concat(text, "\n  ", program_output(record.remedy))
+    return concat(text, "\n  ", program_output(respell_command_line(record.remedy)))

@@ -224,7 +224,7 @@ def run(config: NodeConfig) -> None:
         raise ConfigRefused(
             msg(
                 "telemetry.not_configured",
-                "{path}: telemetry is not set; see 'hasys docs monitoring'",
+                "{path}: telemetry is not set; see 'hasys help monitoring'",
                 path=config.path,
             )
         )

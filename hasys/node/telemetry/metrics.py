@@ -170,7 +170,7 @@ EVENTS = Metric(
     "hasys_events_total",
     K,
     ("type", "reason"),
-    "Events since this process started; see 'hasys docs reference/events'.",
+    "Events since this process started; see 'hasys help reference/events'.",
 )
 
 ALL_METRICS = (

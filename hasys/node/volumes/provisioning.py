@@ -126,7 +126,7 @@ def initialize_first_replica(plan: VolumePlan) -> None:
             raise Refused(
                 msg(
                     "volume_step.unexpected_contents",
-                    "{device} contains {contents}, not {fs}; repair it, or erase it with 'hasys volume remove "
+                    "{device} contains {contents}, not {fs}; repair it, or erase it with 'hasys data volume remove "
                     "{volume} --erase {volume}'",
                     device=plan.device,
                     contents=contents,

@@ -175,7 +175,7 @@ class AgentHost:
             raise Refused(
                 msg(
                     "group_backup.replica_not_current",
-                    "the replica on {node} is not known to be in sync; see 'hasys directory status'",
+                    "the replica on {node} is not known to be in sync; see 'hasys data status'",
                     node=self.node,
                 )
             )

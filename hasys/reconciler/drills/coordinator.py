@@ -190,8 +190,8 @@ class DrillCoordinator:
             raise Refused(
                 msg(
                     "agent.drill_sandbox_busy",
-                    "a drill keeps its sandbox on {node}; 'hasys status' shows its group, and "
-                    "'hasys drill GROUP --cancel' ends it",
+                    "a drill keeps its sandbox on {node}; 'hasys status' shows its group, and 'hasys doctor drill "
+                    "GROUP --cancel' ends it",
                     node=self._node,
                 )
             )

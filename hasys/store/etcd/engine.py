@@ -416,7 +416,7 @@ class EtcdEngine:
         if self._keys_deleted:
             return msg(
                 "etcd_engine.keys_deleted",
-                "this cluster's keys were deleted from etcd; restore a backup with 'hasys restore'",
+                "this cluster's keys were deleted from etcd; restore a backup with 'hasys cluster restore'",
             )
         if self._election.is_full:
             return msg(

@@ -36,8 +36,8 @@ async def retire_local_log(data_dir: Path, etcd: EtcdClient, keys: KeyLayout) ->
         raise Refused(
             msg(
                 "etcd_engine.state_not_migrated",
-                "the etcd in node.yaml has no state for this cluster, whose log is in {path}; remove 'etcd', "
-                "or migrate the state (see 'hasys docs etcd')",
+                "the etcd in node.yaml has no state for this cluster, whose log is in {path}; remove 'etcd', or "
+                "migrate the state (see 'hasys help etcd')",
                 path=data_dir,
             )
         )

@@ -235,8 +235,8 @@ def certificate_validity_advice(error: Exception | None) -> str:
     if is_unknown or isinstance(error, RetiredCa):
         return msg(
             "store_transport.other_ca",
-            "the peer's certificate is from another CA; if a member was off while the CA was replaced, run "
-            "'hasys cert renew --member NODE' on the server that replaced it",
+            "the peer's certificate is from another CA; if a member was off while the CA was replaced, run 'hasys "
+            "cluster cert renew --member NODE' on the server that replaced it",
         )
     if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
         return msg(

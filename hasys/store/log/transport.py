@@ -258,7 +258,7 @@ class Transport:
                 raise connections.LeftBehind(self._build_hello(hello.name, hello.network))
             raise connections.PeerRejected(
                 f"{hello.name} and this member have logs of different cluster generations; if another site "
-                "has taken over, see 'hasys site yield'; if one log predates a restore, stop that "
+                "has taken over, see 'hasys cluster site yield'; if one log predates a restore, stop that "
                 "member and move its data directory away"
             )
 

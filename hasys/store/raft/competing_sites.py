@@ -152,7 +152,7 @@ class CompetingSites:
             raise Refused(
                 msg(
                     "competing_site.serving",
-                    "{node} has taken over and is serving; run 'hasys site yield' at the site that should stop",
+                    "{node} has taken over and is serving; run 'hasys cluster site yield' at the site that should stop",
                     node=competitor,
                 )
             )

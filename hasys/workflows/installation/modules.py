@@ -172,7 +172,7 @@ async def plan_install(
             raise Refused(
                 msg(
                     "module_install.volume_missing",
-                    "{device} is not a DRBD volume yet; run 'hasys module install' without --out to create it",
+                    "{device} is not a DRBD volume yet; run 'hasys protect --module' without --save-to to create it",
                     device=values["device"],
                 )
             )

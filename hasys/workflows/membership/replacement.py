@@ -258,7 +258,7 @@ def _check_successor(
         raise Refused(
             msg(
                 "member_workflow.same_address",
-                "to reuse the address of {old}, keep its name too: 'hasys member replace {old} {old} --address "
+                "to reuse the address of {old}, keep its name too: 'hasys node replace {old} {old} --address "
                 "{address}'",
                 old=old.name,
                 address=",".join(spec.addresses),
@@ -392,8 +392,8 @@ async def _warn_about_fencing(client: Client, node: str, on_warning: ProgressCal
         on_warning(
             msg(
                 "member_workflow.fencing_kept",
-                "warning: Fencing/{node} still addresses the previous machine; if the hardware has changed, correct it "
-                "with 'hasys edit fencing {node}' before {node} joins",
+                "warning: Fencing/{node} still addresses the previous machine; if the hardware has changed, correct "
+                "it with 'hasys config edit fencing {node}' before {node} joins",
                 node=node,
             )
         )
@@ -500,7 +500,7 @@ async def _describe_breaking_differences(client: Client, node: str, groups: Sequ
     return [
         msg(
             "member_workflow.node_differs",
-            "{group} may not work on {node}: {summary}; see 'hasys diff {group}'",
+            "{group} may not work on {node}: {summary}; see 'hasys doctor diff {group}'",
             group=view.name,
             node=node,
             summary=restore_codes(view.differences[node], view.codes),

@@ -196,8 +196,8 @@ async def _clean_up(cluster: Client, before: Target) -> str:
                 await asyncio.sleep(0.5)  # The old version is starting again.
             return msg(
                 "major_upgrade.failed_after_switch",
-                "the group has switched to {cluster}; check 'hasys status', or return to the old version with "
-                "'hasys postgresql upgrade {name} --rollback'",
+                "the group has switched to {cluster}; check 'hasys status', or return to the old version with 'hasys "
+                "postgresql upgrade {name} --undo'",
                 cluster=target.change.cluster,
                 name=target.name,
             )
@@ -325,7 +325,7 @@ async def _unless_node_is_lost(cluster: Client, node: str, response: Awaitable[S
 def _notes_of(node: str, report: StepReport) -> list[str]:
     more = msg(
         "major_upgrade.more_notes",
-        "further notes in 'hasys logs {node}' on {node}: {count}",
+        "further notes in 'hasys node logs {node}' on {node}: {count}",
         node=node,
         count=report.omitted_notes,
     )

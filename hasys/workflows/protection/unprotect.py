@@ -75,8 +75,8 @@ async def _plan_handback(cluster: Client, name: str) -> UnprotectPlan:
             raise Refused(
                 msg(
                     "unprotect.farm",
-                    "{group} is a farm, which runs on all nodes; run 'hasys delete group {group}', and enable the "
-                    "service on each node that should keep it",
+                    "{group} is a farm, which runs on all nodes; run 'hasys config delete group {group}', and enable "
+                    "the service on each node that should keep it",
                     group=group.metadata.owner or name,
                 )
             )
@@ -233,9 +233,9 @@ def _disk_commands(handback: Handback, resources: Sequence[pb.Object]) -> Iterat
     if volumes:
         others = (ref_of(obj) for obj in resources if not obj.HasField("replicated_volume"))
         if names := " ".join(f"{ref.kind.lower()}/{ref.name}" for ref in others):
-            yield f"hasys delete -g {group} {names}"
-        yield from (f"hasys volume remove {volume.metadata.name} -g {group}" for volume in volumes)
-    yield f"hasys delete group {group}"
+            yield f"hasys config delete -g {group} {names}"
+        yield from (f"hasys data volume remove {volume.metadata.name} -g {group}" for volume in volumes)
+    yield f"hasys config delete group {group}"
     for volume in volumes:
         yield f"mount $disk_{volume.metadata.name.replace('-', '_')} {shlex.quote(volume.spec.mount_point)}"
     for disk in (obj.shared_disk.spec for obj in resources if obj.HasField("shared_disk")):

@@ -151,7 +151,7 @@ def plan_restore(
     if not paths:
         raise no_common_directory_error(subject.name)
     warnings = [
-        msg("data_restore.former_directory", "{path} is no longer part of the group; copy it with --out", path=path)
+        msg("data_restore.former_directory", "{path} is no longer part of the group; copy it with --save-to", path=path)
         for path in snapshot.directories
         if path not in paths
     ]

@@ -74,7 +74,7 @@ async def plan_software(cluster: Client, subject: Subject, snapshot: str, skippe
             reason = error.reason
         warning = msg(
             "software_restore.not_compared",
-            "its settings and programs are not restored ({reason}); check them later with 'hasys diff {group}'",
+            "its settings and programs are not restored ({reason}); check them later with 'hasys doctor diff {group}'",
             reason=reason,
             group=group,
         )

@@ -67,7 +67,7 @@ async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressC
         on_progress(
             msg(
                 "volume_workflow.already_exists",
-                "{volume} already exists; see 'hasys volume status {volume}'",
+                "{volume} already exists; see 'hasys data status {volume}'",
                 volume=request.name,
             )
         )
@@ -91,7 +91,7 @@ async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressC
     on_progress(
         msg(
             "volume_workflow.initial_sync",
-            "  {other} is syncing now, and {source} is ready for use; see 'hasys volume status {volume}'",
+            "  {other} is syncing now, and {source} is ready for use; see 'hasys data status {volume}'",
             other=other,
             source=source,
             volume=request.name,
@@ -195,7 +195,8 @@ def resume_or_build_plan(
             raise Refused(
                 msg(
                     "volume_workflow.partly_created",
-                    "{volume} was partly created with other settings ({conflicts}); run 'hasys volume remove {volume}'",
+                    "{volume} was partly created with other settings ({conflicts}); run 'hasys data volume remove "
+                    "{volume}'",
                     volume=request.name,
                     conflicts=join_texts(", ", conflicts),
                 )

@@ -53,7 +53,7 @@ async def get_volume(cluster: Client, name: str, group: str) -> VolumeInfo:
         raise NotFound(
             msg(
                 "volume_workflow.not_found",
-                "replicated volume {volume} does not exist; 'hasys volume status' lists the volumes",
+                "replicated volume {volume} does not exist; 'hasys data status' lists the volumes",
                 volume=name,
             )
         )

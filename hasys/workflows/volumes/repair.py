@@ -41,7 +41,7 @@ async def connect(
             msg(
                 "volume_workflow.split_brain",
                 "{volume}: split brain: both nodes wrote while disconnected. Choose the node whose changes are "
-                "backed up and discarded: hasys volume resolve {volume} --victim {names}",
+                "backed up and discarded: hasys data volume resolve {volume} --victim {names}",
                 volume=volume.name,
                 names=names,
             )
@@ -96,7 +96,7 @@ async def resolve(
         raise Refused(
             msg(
                 "volume_workflow.no_split_brain",
-                "{volume} has no split brain; see 'hasys volume status {volume}'",
+                "{volume} has no split brain; see 'hasys data status {volume}'",
                 volume=volume.name,
             )
         )
@@ -179,7 +179,7 @@ async def verify(
         raise Refused(
             msg(
                 "volume_workflow.not_connected",
-                "{volume} is not connected; run 'hasys volume connect {volume}'",
+                "{volume} is not connected; run 'hasys data volume connect {volume}'",
                 volume=volume.name,
             )
         )
@@ -201,7 +201,7 @@ async def verify(
             raise Refused(
                 msg(
                     "volume_workflow.verify_interrupted",
-                    "{volume}: the comparison was interrupted; when both replicas are in sync, run 'hasys volume "
+                    "{volume}: the comparison was interrupted; when both replicas are in sync, run 'hasys data "
                     "verify {volume}' again",
                     volume=volume.name,
                 )
@@ -219,8 +219,8 @@ async def verify(
         raise Refused(
             msg(
                 "volume_workflow.replicas_differ",
-                "{volume}: the replicas differ in {amount}; to resync from the Active, run 'hasys volume "
-                "verify {volume} --repair'",
+                "{volume}: the replicas differ in {amount}; to resync from the Active, run 'hasys data verify "
+                "{volume} --repair'",
                 volume=volume.name,
                 amount=amount,
             )
@@ -229,7 +229,7 @@ async def verify(
         raise TimedOut(
             msg(
                 "volume_workflow.repair_running",
-                "{volume}: the resync is still running; see 'hasys volume status {volume}'",
+                "{volume}: the resync is still running; see 'hasys data status {volume}'",
                 volume=volume.name,
             )
         )

@@ -38,7 +38,7 @@ async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: Prog
             raise Refused(
                 msg(
                     "volume_workflow.not_up_to_date",
-                    "{volume} is not UpToDate on both nodes; see 'hasys volume status {volume}'",
+                    "{volume} is not UpToDate on both nodes; see 'hasys data status {volume}'",
                     volume=volume.name,
                 )
             )
@@ -88,7 +88,7 @@ async def remove(
         raise NotFound(
             msg(
                 "volume_workflow.not_found",
-                "replicated volume {volume} does not exist; 'hasys volume status' lists the volumes",
+                "replicated volume {volume} does not exist; 'hasys data status' lists the volumes",
                 volume=name,
             )
         )

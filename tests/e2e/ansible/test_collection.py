@@ -162,7 +162,7 @@ def test_wait_only_warns_about_differences(control_node: ControlNode, machines: 
     control_node.run_playbook(make_play("n1", apply={"manifest": example_application.MANIFEST}))
     until(lambda: "onlyDifferences" in str(cluster_status(machines["n1"])["groups"]), 90, "the difference", every=1)
     result = control_node.run_playbook(make_play("n1", status_info={"wait": True, "timeout": 20}))
-    assert "hasys diff shop" in result.output
+    assert "hasys doctor diff shop" in result.output
     control_node.run_playbook(make_play("n1", apply={"manifest": example_application.MANIFEST, "state": "absent"}))
 
 

@@ -49,7 +49,7 @@ def replace_n2(office: Office, software: Software) -> None:
     office.add("n4", bare(office.images, software))
     office.machines["n2"] = office.machines.pop("n4")
     wait_booted(office["n2"])
-    office.wait_success("n1", "hasys status | grep 'hasys member replace n2 n2'")
+    office.wait_success("n1", "hasys status | grep 'hasys node replace n2 n2'")
     command = f"hasys member replace n2 n2 --address {ADDRESSES['n4']} --yes"
     instructions = office.sh("n1", f"{command} --timeout 1s", check=False).output
     office.sh("n2", re.findall(r"hasys join \S{20,}", instructions)[-1], "y")

@@ -30,7 +30,7 @@ def test_page_follows_the_adoption_and_does_not_call_a_returned_service_down(bro
             visit(page, "/clusters/demo/groups/web")
             panel = page.get_by_role("region", name="Adoption from keepalived")
             expect(panel).to_contain_text("hasys manages the service")
-            expect(panel).to_contain_text("hasys adopt keepalived --revert")
+            expect(panel).to_contain_text("hasys protect --from keepalived --undo")
 
             # The command would delete the groups, so it is killed.
             interrupt(lab.cluster, "n1", "keepalived", 0, lambda: None, "--revert")

@@ -126,7 +126,7 @@ def test_every_page_fits_the_window_and_is_translated(
     [
         ("n1: no keep-alive for 0.7 s, so it is lost", True, False),
         ("n2 노드: the replica is behind", True, False),
-        ("'hasys replica rebuild db n2' 명령을 실행하십시오", False, False),
+        ("'hasys data rebuild db n2' 명령을 실행하십시오", False, False),
         ("Debian GNU/Linux 12 (bookworm)", False, False),
         ("서비스 중단: db, shop, web", False, False),
         ("alert.down", False, True),

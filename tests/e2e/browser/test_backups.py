@@ -231,7 +231,7 @@ def test_operator_tests_a_backup_and_keeps_a_copy_without_approval(shop: Cluster
     ui.input("data.keepRunning").select_option(label="2시간")
     ui.inspect("test")
     run_drill()
-    expect(ui.main).to_contain_text("hasys drill shop --exec")
+    expect(ui.main).to_contain_text("hasys doctor drill shop --exec")
     ui.inspect("copy")
     ui.click("data.stopCopy")
     expect(ui.main).not_to_contain_text(ui.text("data.copy"))

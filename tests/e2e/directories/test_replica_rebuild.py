@@ -51,7 +51,7 @@ def test_replica_without_metadata_is_broken_until_it_is_rebuilt(env: DirectoryWo
     (env.replica_path(standby) / ".hasys" / "notes").unlink()
     (env.replica_path(standby) / "stray").write_text("only here")
     env.cluster.restore()
-    advice = f"hasys replica rebuild shop {standby}"
+    advice = f"hasys data rebuild shop {standby}"
     until(lambda: advice in json.dumps(env.cluster.status()), 40, "the status to name the command")
 
     env.cluster.hasys("replica", "rebuild", "shop", standby, "--yes", timeout=90)

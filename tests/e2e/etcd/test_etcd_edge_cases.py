@@ -142,5 +142,5 @@ def test_deleting_all_keys_starts_no_empty_cluster_and_status_advises_restore(sc
     etcdctl(scenario, "del", "--prefix", "/hasys/")
     scenario.env.wait_holder(None, 3 * LEASE_EXPIRY_SECONDS)
     output = " ".join(scenario.env.cluster.on_node(scenario.active, "status").stdout.split())
-    assert "hasys restore" in output
+    assert "hasys cluster restore" in output
     assert has_message(output, "group_status.last_recorded_on", phase="Running", node=scenario.active)

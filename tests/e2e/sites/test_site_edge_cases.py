@@ -37,7 +37,7 @@ def write_node_name(cluster: Cluster, node: str, file: str) -> None:
 
 
 def _status_advises_recover(cluster: Cluster) -> bool:
-    return "hasys site recover" in " ".join(cluster.on_node("dr1", "status").stdout.split())
+    return "hasys cluster site recover" in " ".join(cluster.on_node("dr1", "status").stdout.split())
 
 
 def test_ordinary_commands_at_surviving_site_advise_site_recover(lab: Lab) -> None:
@@ -46,7 +46,7 @@ def test_ordinary_commands_at_surviving_site_advise_site_recover(lab: Lab) -> No
     for args in (("switchover", GROUP, "--to", "dr1"), ("failover", GROUP, "--force", "--to", "dr1")):
         result = cluster.on_node("dr1", *args)
         assert result.returncode
-        assert "hasys site recover" in result.stderr
+        assert "hasys cluster site recover" in result.stderr
     assert watch.holders(REMOTE_VIP) == []
 
 

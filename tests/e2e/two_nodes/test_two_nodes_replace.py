@@ -83,7 +83,7 @@ def test_safe_replaces_the_first_server_after_a_forced_failover_and_rejects_it_l
         refused = pair.run(pair.machines["n2"], *pair.replace_arguments("n1", 3, "--yes"))
         assert "n1 still responds" in refused.err
         pair.lose("n1")
-        assert "hasys member replace n1 n1" in pair.status("n2")["nodes"][0]["message"]
+        assert "hasys node replace n1 n1" in pair.status("n2")["nodes"][0]["message"]
         replace_node(pair, "n1", pair.add_machine("new", 3))
         assert "PeerReplaced" in pair.check("n1", "events")
         assert_return_is_harmless(pair, old, "n2")

@@ -129,13 +129,13 @@ def test_drbd(servers: GuestServers, page: Reader) -> None:
     wait_in_sync(servers)
 
     servers["n2"].run("drbdadm disconnect data")
-    assert "hasys volume connect data" in servers["n1"].run("hasys volume status").output
+    assert "hasys data volume connect data" in servers["n1"].run("hasys data status").output
     page.run_through("hasys volume connect")
     wait_in_sync(servers)
 
     cause_split_brain(servers)
     refused = servers.type("n1", "hasys volume connect data")
-    assert "hasys volume resolve data --victim" in refused.output, refused.output
+    assert "hasys data volume resolve data --victim" in refused.output, refused.output
     page.run_through("hasys retry")
     image = "modprobe loop && mount -o loop /var/lib/hasys/set-aside/data-*.img /mnt && cat /mnt/note && umount /mnt"
     assert servers["n2"].run(image).output == "discarded"

@@ -204,7 +204,7 @@ def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back
     start(machines, "w")
     machines.use("n2")
     cluster.wait_until(lambda: cluster.states().get("n1") == "Silent", "n1 is missed")
-    assert "hasys cert renew --replace-ca" in cluster.run("status").output
+    assert "hasys cluster cert renew --replace-ca" in cluster.run("status").output
     output = cluster.run_ok("cert", "renew", "--replace-ca", "--force")
     assert has_message(output, "ca_replacement.left_behind", node="n1")
     assert "--replace-ca" not in cluster.run("status").output

@@ -15,7 +15,7 @@ from tests import ROOT
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english
 
-PAGE_REFERENCE = re.compile(r"hasys docs ([a-z][\w/.-]*)")
+PAGE_REFERENCE = re.compile(r"'hasys help (?:--manual )?([a-z][\w/.-]*)")
 
 
 @cache
@@ -77,7 +77,7 @@ def test_no_message_refers_to_a_repository_path(directory: str) -> None:
     assert [
         text
         for text in source_strings()
-        if re.search(rf"(?<![\w/]){directory}[a-z]", text) and "hasys docs" not in text
+        if re.search(rf"(?<![\w/]){directory}[a-z]", text) and "hasys help" not in text
     ] == []
 
 

@@ -107,7 +107,9 @@ def let_two_survivors_meet(cluster: RealCluster) -> None:
     create_group(cluster, "second")
 
     cluster.start(["n2"])
-    cluster.wait_until(lambda: "hasys site yield NODE" in cluster.run("site", "yield").stderr, "the two have met")
+    cluster.wait_until(
+        lambda: "hasys cluster site yield NODE" in cluster.run("site", "yield").stderr, "the two have met"
+    )
 
 
 def test_idle_survivor_awaits_the_other_after_a_restart_until_it_is_confirmed_off(cluster: RealCluster) -> None:

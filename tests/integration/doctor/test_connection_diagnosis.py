@@ -141,7 +141,7 @@ def test_expired_certificate_is_detected_without_server(
     assert hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--out", out).exit_code == 0
     diagnosis = diagnose_unreachable(load_context(out / "client"))
     assert has_message(diagnosis, "cli_connection.certificate_expired")
-    assert "hasys cert renew" in diagnosis
+    assert "hasys cluster cert renew" in diagnosis
 
 
 def test_key_that_does_not_match_certificate_is_detected(cluster_dir: Path, foreign_dir: Path) -> None:

@@ -53,8 +53,9 @@ def test_checklist_fits_one_page_and_lists_commands_in_order(
     assert len(lines) <= MAX_LINES
     assert max(map(cell_len, lines)) <= 80
     assert re.findall(r"^        (hasys .*)$", page, re.M) == [
-        "hasys status", "hasys site recover", "hasys site recover --others-are-off", "hasys site yield",
-        "hasys site move n1",
+        "hasys status", "hasys cluster site recover",
+        "hasys cluster site recover --others-are-off", "hasys cluster site yield",
+        "hasys cluster site move n1",
     ]  # fmt: skip
     for part in ("dr1 192.0.2.14", "Kim, 010-1234-5678", "shop.example.com", "198.51.100.9", "print"):
         assert part in page

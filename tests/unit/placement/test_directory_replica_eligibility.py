@@ -180,7 +180,7 @@ def test_forced_failover_to_inconsistent_replica_needs_second_flag() -> None:
     force = Operation("f", OperationType.FAILOVER, "shop", "n2")
     lossy = replace(force, accept_loss=True)
     assert "--accept-loss" in decide_for(lagging, force, unreachable="n1").operations["f"].message
-    assert "--accept-mixture" in decide_for(lagging, lossy, unreachable="n1").operations["f"].message
+    assert "--accept-inconsistent" in decide_for(lagging, lossy, unreachable="n1").operations["f"].message
     view = make_view(lagging, unreachable="n1")
     assert [what_if.find_required_force_flag(operation, view) for operation in (force, lossy)] == [
         "acceptLoss",

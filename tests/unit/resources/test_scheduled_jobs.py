@@ -325,7 +325,9 @@ def test_parent_and_wildcard_of_a_replicated_directory_count(n1: Server) -> None
 def test_advice_for_a_disk_gives_the_jobs_back_before_the_group_is_deleted() -> None:
     group = pb.Group(metadata={"name": "shop"}, spec={"nodes": [{"name": "n1"}]})
     jobs = build_resource("shop", [], JobPlan((Job("x.timer"), Job("/etc/crontab:123abc"))))
-    with pytest.raises(Refused, match=r"unprotect shop --unit=x\.timer --path=/etc/crontab --yes\n  hasys delete"):
+    with pytest.raises(
+        Refused, match=r"unprotect shop --unit=x\.timer --path=/etc/crontab --yes\n  hasys config delete"
+    ):
         describe_group(group, [pb.Object(shared_disk={"metadata": {"name": "disk"}}), jobs])
 
 

@@ -105,7 +105,7 @@ def test_copy_preserves_modes_links_and_holes(quarantine, data, tmp_path):
 
 def test_copy_without_free_space_is_refused_before_any_change(quarantine, data, tmp_path, monkeypatch):
     simulate_full_disk(monkeypatch)
-    with pytest.raises(NoSpace, match="hasys quarantine delete"):
+    with pytest.raises(NoSpace, match="hasys data quarantine delete"):
         quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept")
     assert (quarantine.entries(), (tmp_path / "kept").exists()) == ([], False)
 

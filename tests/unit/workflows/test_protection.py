@@ -154,7 +154,7 @@ def test_plan_says_whether_backups_end(spec: dict[str, object], expected: bool) 
             pb.Object(
                 shared_disk={"metadata": {"name": "data"}, "spec": {"device": "/dev/sdb", "mount_point": "/srv/db"}}
             ),
-            ["hasys delete group db", "mount /dev/sdb /srv/db"],
+            ["hasys config delete group db", "mount /dev/sdb /srv/db"],
         ),
         (
             pb.Object(
@@ -165,9 +165,9 @@ def test_plan_says_whether_backups_end(spec: dict[str, object], expected: bool) 
             ),
             [
                 "disk_data=$(drbdadm sh-ll-dev r0)",
-                "hasys delete -g db systemdunit/server",
-                "hasys volume remove data -g db",
-                "hasys delete group db",
+                "hasys config delete -g db systemdunit/server",
+                "hasys data volume remove data -g db",
+                "hasys config delete group db",
                 "mount $disk_data /srv/db",
             ],
         ),

@@ -56,7 +56,7 @@ export function AdoptionPanel({ adoption }: { adoption: AdoptionView }) {
             <p className="small">
               {t(phase === 'Adopted' ? 'adoption.revertHint' : 'adoption.cleanUpHint', { product })}
             </p>
-            <ShellCommand text={`hasys adopt ${adoption.product} --revert`} />
+            <ShellCommand text={`hasys protect --from ${adoption.product} --undo`} />
           </div>
         )}
       </div>

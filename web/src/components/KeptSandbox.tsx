@@ -38,7 +38,7 @@ export function KeptSandbox({ cluster, view }: { cluster: Cluster; view: GroupVi
       }
     >
       <p>{t('data.copyRuns', { node, time: time(keptUntil) })}</p>
-      <ShellCommand text={`hasys drill ${view.name} --exec -- bash`} />
+      <ShellCommand text={`hasys doctor drill ${view.name} --exec -- bash`} />
     </Panel>
   )
 }

@@ -6,13 +6,20 @@ import type { Live } from '../generated/hasys/manager/v1/manager_pb'
 /** The key in `action.json` for each command. */
 const ACTIONS: Record<string, string> = {
   'fence-confirm': 'confirm',
+  'maintenance off': 'resume',
+  'maintenance on': 'pause',
   pause: 'pause',
   resume: 'resume',
   retry: 'retry',
   start: 'start',
   switchover: 'switchover',
 }
-const COMMAND = `'?hasys (${Object.keys(ACTIONS).join('|')})(?: (?:--to )?[a-z0-9][a-z0-9.-]*)*'?`
+const NAME = '[a-z0-9][a-z0-9.-]*'
+// Without --failover-only, `hasys maintenance` is another action.
+const VERBS = Object.keys(ACTIONS).map((verb) =>
+  verb.startsWith('maintenance') ? `${verb}(?=(?: ${NAME})? --failover-only)` : verb,
+)
+const COMMAND = `'?hasys (${VERBS.join('|')})(?: (?:--to )?${NAME})*(?: --failover-only)?'?`
 const COMMANDS = `${COMMAND}(?: (?:or|또는) ${COMMAND})?`
 const RECOMMENDATION = new RegExp(`run ${COMMANDS}|${COMMANDS} 명령(?:을 실행|으로)`, 'g')
 

@@ -12,9 +12,9 @@ from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.data.dialog import TerminalDialog
 from hasys.cli.commands.data.repository import repository_options
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NoMajority, Refused
 from hasys.workflows.data import setup, setup_plan
@@ -70,7 +70,7 @@ def backup(
     settings, dialog = Settings(**given), TerminalDialog(yes)
     has_settings = bool(settings != Settings() or passphrase_file or secret_file)
     if off and has_settings:
-        raise click.UsageError(msg("cli_data.off_with_settings", "--off cannot be combined with settings"))
+        raise click.UsageError(msg("cli_data.off_with_settings", "--disable cannot be combined with settings"))
     if off:
         _turn_off(_find_for_change(group), dialog, dry_run=dry_run)
     elif has_settings or dry_run:

@@ -17,10 +17,10 @@ from hasys.cli.cluster_connection import run_even_alone
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.data.repository import repository_options
 from hasys.cli.commands.postgresql.restore import restore as restore_database
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import Source, not_mounted_error
@@ -35,8 +35,8 @@ from hasys.workflows.restores.software import plan_software
 
 _REPOSITORY_CONFLICT = msg(
     "cli_data_restore.repository_conflict",
-    "--repository restores whole groups that this cluster lacks, so it excludes PATH, --out, --undo, --cancel, --on "
-    "and --accept-loss",
+    "--repository restores whole groups that this cluster lacks, so it excludes PATH, --save-to, --undo, --cancel, "
+    "--node and --accept-loss",
 )
 _NEEDS_REPOSITORY = msg(
     "cli_data_restore.needs_repository",
@@ -89,7 +89,7 @@ class _Options:
     type=NODE,
     default="",
     metavar="NODE",
-    help="Node to restore on. Default: the Active, or with --out this machine.",
+    help="Node to restore on. Default: the Active, or with --save-to this machine.",
 )
 @click.option("--accept-loss", is_flag=True,
               help="Restore although no node with an in-sync replica is available. With --cancel, keep partly "
@@ -196,8 +196,8 @@ def _restore_database(name: str, options: _Options, *, undo: bool, wants_files: 
         raise Refused(
             msg(
                 "cli_data_restore.database_copy",
-                "a PostgreSQL database is restored as a whole; for a copy to query, run "
-                "'hasys drill {group} --from-backup --for 2h'",
+                "a PostgreSQL database is restored as a whole; for a copy to query, run 'hasys doctor drill {group} "
+                "--from-backup --for 2h'",
                 group=name.partition("/")[0],
             )
         )
@@ -341,7 +341,7 @@ def _restore_files(subject: Subject, paths: tuple[str, ...], out: str, options: 
         echo(
             msg(
                 "cli_data_restore.files_kept",
-                "previous versions kept: {count}; run 'hasys quarantine list' on {node}",
+                "previous versions kept: {count}; run 'hasys data quarantine list' on {node}",
                 count=result.quarantined,
                 node=node,
             )

@@ -21,10 +21,10 @@ from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_o
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
@@ -58,7 +58,7 @@ def module() -> None:
     """Make a service highly available from a few parameters.
 
     A module is a template for one kind of service. For a running systemd service, start with 'hasys protect', which
-    uses a module where one fits. See 'hasys docs protect-a-service'.
+    uses a module where one fits. See 'hasys help protect-a-service'.
     """
 
 
@@ -154,7 +154,7 @@ def install(
     has the service.
 
     'hasys module list' shows the modules. For a running systemd service, 'hasys protect' needs only an address. See
-    'hasys docs protect-a-service'.
+    'hasys help protect-a-service'.
     """
     definition = sources.load_module(name, partial(_confirm_trust_in_signer, key))
     with report_proposal(output, expect, dry_run=dry_run) as report:
@@ -204,7 +204,7 @@ def upgrade(
         raise Refused(
             msg(
                 "cli_module.group_has_no_module",
-                "group {group} was not created from a module; edit its manifest instead: 'hasys get group "
+                "group {group} was not created from a module; edit its manifest instead: 'hasys config get group "
                 "{group} -o yaml'",
                 group=group,
             )
@@ -306,7 +306,7 @@ def pack(folder: Path, out: Path | None) -> None:
     key = signed_archive.load_or_create_key(current_cluster_dir() / "module.key")
     file = out or Path(f"{definition.name}-{definition.version}.hasys")
     if file.exists():
-        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=file))
+        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --save-to", path=file))
     create_and_sync_file(file, signed_archive.pack(files, key), PUBLIC_MODE)
     print_message(
         msg(
@@ -350,7 +350,7 @@ def _install(
 ) -> None:  # fmt: skip
     """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
-        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
+        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --save-to", path=out))
     local_node = "" if requested_nodes or is_upgrade else local_node_name()
     nodes, saved = run_with_client(
         lambda cluster: select_nodes_and_saved_values(

@@ -49,7 +49,7 @@ def _run_test(module: Module, source: str, test: ModuleTest, times: int) -> list
         )
         stage.prepare()
         options = " ".join(f"--set {name}={value}" for name, value in stage.answers.items() if value)
-        print_message(f"n1# hasys module install {source} {options} --yes")
+        print_message(f"n1# hasys protect --module {source} {options} --yes")
         print_message(stage.install("--yes").rstrip())
         stage.begin()
         print_message(msg("cli_module.test_injecting", "injecting faults while a client writes continuously ..."))

@@ -13,7 +13,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
-from hasys.cli.former_names import RenamedChoice, renamed_option
+from hasys.cli.renamed_options import RenamedChoice, renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -104,14 +104,14 @@ def postgresql(
         raise click.UsageError(concat("--group: ", fault))
     file = out or Path(f"{group}.yaml")
     if file.exists():
-        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=file))
+        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --save-to", path=file))
     if device is not None:
         if cluster or alone or read_address or elsewhere:
             raise click.UsageError(
                 msg(
                     "cli_new.disk_is_exclusive",
-                    "--disk creates one new database on a shared disk at one site, so it cannot be combined "
-                    "with --cluster, --alone, --read-address or --site-address",
+                    "--disk creates one new database on a shared disk at one site, so it cannot be combined with "
+                    "--cluster, --without-standby, --read-address or --site-address",
                 )
             )
         shared_disk_postgresql.prepare(
@@ -135,7 +135,10 @@ def postgresql(
 
 @new.command("mariadb")
 @click.option(
-    "--volume", required=True, metavar="NAME", help="Name of the replicated volume, created with 'hasys volume create'."
+    "--volume",
+    required=True,
+    metavar="NAME",
+    help="Name of the replicated volume, created with 'hasys data volume create'.",
 )
 @click.option("--address", metavar="ADDR/PREFIX", help="Virtual IP address that clients connect to.")
 @site_address_option
@@ -158,7 +161,7 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
     Run this command as root on the server where the volume's group is running.
 
     The recommended way to protect a service is 'hasys protect'. Use this command for a new database on a volume
-    that 'hasys volume create' has created.
+    that 'hasys data volume create' has created.
     """
     if os.geteuid() != 0:
         raise Refused(
@@ -167,7 +170,7 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
             )
         )
     if out.exists():
-        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=out))
+        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --save-to", path=out))
     mariadb.prepare(
         volume, group, parse_virtual_address(address or replicated_postgresql.prompt_address()), out, elsewhere
     )
@@ -241,7 +244,7 @@ def new_directory(
         raise click.UsageError(concat("--group: ", fault))
     file = out or Path(f"{group}.yaml")
     if file.exists():
-        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=file))
+        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --save-to", path=file))
     if elsewhere and not address:
         raise click.UsageError(msg("cli_new.site_address_needs_address", "--site-address requires --address"))
     directories.prepare(

@@ -11,11 +11,11 @@ from rich.text import Text
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_config import describe_configuration
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.workflows.postgresql.settings import Servers, change_settings, list_settings, set_sharing

@@ -11,12 +11,12 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_restore import describe_restore
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, translate
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
@@ -262,7 +262,8 @@ def _print_result(job: Restore, result: RecoveryResult, output: str, *, is_insta
         echo(
             msg(
                 "cli_restore_database.restored",
-                "{group} is restored and runs on {node}; 'hasys quarantine list' on {node} shows the previous data",
+                "{group} is restored and runs on {node}; 'hasys data quarantine list' on {node} shows the previous "
+                "data",
                 group=job.group,
                 node=job.node,
             )

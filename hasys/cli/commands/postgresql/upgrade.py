@@ -9,10 +9,10 @@ import click
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output_translation import echo, translate
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.major_upgrade_steps import Step, StepRequest
 from hasys.workflows.postgresql import upgrade as workflow
@@ -53,13 +53,13 @@ def upgrade(
     Install the new version on every node first. The command checks the nodes and rehearses the upgrade on a copy. It
     then stops the primary, runs pg_upgrade, and starts the new version, which the standbys clone.
 
-    The old version's data is kept until --finish. --rollback returns to that data as it was at the upgrade, and moves
+    The old version's data is kept until --finish. --undo returns to that data as it was at the upgrade, and moves
     the new version, with all writes since then, to the quarantine.
     """
     has_upgrade_options = rehearse or skip_rehearsal or copy or data_directory or accept_slot_loss
     if (version is not None) + rollback + finish != 1 or (version is None and has_upgrade_options):
         raise click.UsageError(
-            msg("cli_upgrade.choose_action", "use either --to VERSION with its options, --rollback or --finish")
+            msg("cli_upgrade.choose_action", "use either --to VERSION with its options, --undo or --finish")
         )
     if rehearse and skip_rehearsal:
         raise click.UsageError(
@@ -138,7 +138,7 @@ def _complete(target: Target) -> None:
         msg(
             "cli_upgrade.next_steps",
             "take a new backup and test your applications; then run 'hasys postgresql upgrade {name} --finish', or "
-            "return to {old} with --rollback",
+            "return to {old} with --undo",
             name=target.name,
             old=target.change.previous_cluster,
         )
@@ -169,8 +169,8 @@ def _roll_back(target: Target, *, yes: bool) -> None:
     echo(
         msg(
             "cli_upgrade.rolled_back",
-            "{name} runs {old} on {node}; 'hasys quarantine list' on {former} shows {new} with the writes since the "
-            "upgrade",
+            "{name} runs {old} on {node}; 'hasys data quarantine list' on {former} shows {new} with the writes since "
+            "the upgrade",
             name=target.name,
             old=old,
             node=node,

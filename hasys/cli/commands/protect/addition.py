@@ -150,8 +150,8 @@ def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServicePr
             raise Refused(
                 msg(
                     "group_change.skips_layer",
-                    "{name} can be skipped only when its project is added; find its key with 'hasys diff {group}', "
-                    "and run 'hasys diff {group} --accept KEY'",
+                    "{name} can be skipped only when its project is added; find its key with 'hasys doctor diff "
+                    "{group}', and run 'hasys doctor diff {group} --accept KEY'",
                     name=name,
                     group=group,
                 )

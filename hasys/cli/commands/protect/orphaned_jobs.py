@@ -1,4 +1,4 @@
-"""Give back the scheduled jobs that ``hasys delete group`` has left behind their gate."""
+"""Give back the scheduled jobs that ``hasys config delete group`` has left behind their gate."""
 
 from __future__ import annotations
 

@@ -21,10 +21,10 @@ from hasys.cli.commands.protect import addition, flow, jobs, later_proof, propos
 from hasys.cli.commands.protect.directory_checks import with_directory_obstacles
 from hasys.cli.commands.protect.proof import ProofOptions, proof_options
 from hasys.cli.commands.protect.request import Request
-from hasys.cli.former_names import renamed_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.output_translation import translate
+from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -167,7 +167,7 @@ def protect(
     server. With --yes or --dry-run, a single UNIT is protected alone. A lone service uses a module if one fits.
     Applying the proposal restarts the services once. If that fails, they are returned to systemd.
 
-    This is the recommended way to protect a service. 'hasys unprotect' undoes it. See 'hasys docs protect-a-service'.
+    This is the recommended way to protect a service. 'hasys unprotect' undoes it. See 'hasys help protect-a-service'.
     """
     if os.geteuid() != 0:
         raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
@@ -177,7 +177,7 @@ def protect(
         proposal.print_candidates(candidates, selection.list_applications(), output)
         return
     if out is not None and out.exists():
-        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
+        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --save-to", path=out))
     proof_settings = ProofOptions(url, proof or "", may_ask=not yes)
     with report_proposal(output, expect, dry_run=dry_run) as report:
         describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))

@@ -76,7 +76,7 @@ def _check_jobs(change: GroupChange, jobs: Sequence[str]) -> None:
         raise NotFound(
             msg(
                 "jobs.not_in_group",
-                "group {group} has no job {name}; see 'hasys get jobs'",
+                "group {group} has no job {name}; see 'hasys config get jobs'",
                 group=change.group,
                 name=unknown[0],
             )

@@ -40,7 +40,7 @@ def unprotect(group: str, units: Sequence[str], paths: Sequence[str], dry_run: b
     The service is restarted once. It then runs, and starts at boot, on the node that has the current data. It stays
     disabled on the other nodes, which keep their replicas. The virtual IP is removed, and no data is deleted.
 
-    If this command is interrupted, run it again. See 'hasys docs protect-a-service'.
+    If this command is interrupted, run it again. See 'hasys help protect-a-service'.
     """
     if units or paths:
         remove_parts(group, units, paths, timeout, dry_run=dry_run, yes=yes)

@@ -1,4 +1,4 @@
-"""The ``hasys volume`` commands, from creating a replicated volume on empty disks to resolving a split brain."""
+"""The ``hasys data volume`` commands, from creating a replicated volume on empty disks to resolving a split brain."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import click
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.former_names import renamed_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.printing import output_option, print_message
+from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
@@ -172,7 +172,7 @@ def status(name: str, group: str, output: str) -> None:
 def connect(name: str, group: str, tries: int, every: float) -> None:
     """Reconnect the nodes after DRBD has given up (StandAlone).
 
-    After a network outage DRBD reconnects by itself, at the interval set by 'hasys volume create --reconnect'.
+    After a network outage DRBD reconnects by itself, at the interval set by 'hasys data volume create --reconnect'.
     """
     from hasys.workflows.volumes import repair
     from hasys.workflows.volumes.lookup import with_volume
@@ -215,7 +215,7 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
 
     if not aside.startswith("/"):
         raise click.UsageError(
-            msg("cli_volume.aside_not_absolute", "--aside {path}: the path must be absolute", path=aside)
+            msg("cli_volume.aside_not_absolute", "--save-to {path}: the path must be absolute", path=aside)
         )
     run_with_client(
         lambda cluster: with_volume(

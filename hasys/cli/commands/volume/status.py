@@ -1,4 +1,4 @@
-"""The implementation of ``hasys volume status``, which shows the replicas as each node reports them."""
+"""The implementation of ``hasys data status``, which shows the replicas as each node reports them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
         raise NotFound(
             msg(
                 "cli_volume.not_found",
-                "replicated volume {name} not found; list them with 'hasys volume status'",
+                "replicated volume {name} not found; list them with 'hasys data status'",
                 name=name,
             )
         )
@@ -39,7 +39,7 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
         print_json([json_document(volume, by_node) for volume, by_node in zip(matches, reports, strict=True)])
         return
     if not matches:
-        print_message(msg("cli_volume.none", "no replicated volumes; create one with 'hasys volume create'"))
+        print_message(msg("cli_volume.none", "no replicated volumes; create one with 'hasys data volume create'"))
         return
     print_table(
         COLUMNS, [row for volume, by_node in zip(matches, reports, strict=True) for row in table_rows(volume, by_node)]
@@ -78,7 +78,7 @@ def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, VolumeState]) -
     if standalone:
         yield msg(
             "cli_volume.disconnected",
-            "{volume} is not being replicated: {names} stopped reconnecting; run 'hasys volume connect {volume}'",
+            "{volume} is not being replicated: {names} stopped reconnecting; run 'hasys data volume connect {volume}'",
             volume=volume.name,
             names=", ".join(standalone),
         )

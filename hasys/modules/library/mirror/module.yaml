@@ -1,4 +1,4 @@
-# The questions and prerequisites of this module. 'hasys docs reference/modules' explains each field.
+# The questions and prerequisites of this module. 'hasys help reference/modules' explains each field.
 name: mirror
 version: "3"
 proven: true

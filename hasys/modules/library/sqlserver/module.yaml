@@ -23,8 +23,8 @@ parameters:
     default: volume
     title: {en: Storage type, ko: 스토리지 유형}
     help:
-      en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys volume create'). disk: all servers share one disk (SAN)."
-      ko: "volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 노드가 디스크 하나를 공유합니다(SAN)."
+      en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys data volume create'). disk: all servers share one disk (SAN)."
+      ko: "volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys data volume create'로 만듭니다). disk: 모든 노드가 디스크 하나를 공유합니다(SAN)."
 needs:
   - test: [systemctl, cat, mssql-server.service]
     else: "install the same version of mssql-server on every server"

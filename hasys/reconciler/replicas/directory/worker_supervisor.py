@@ -456,7 +456,7 @@ class WorkerSupervisor:
             raise Refused(
                 msg(
                     "agent_directory.no_other_in_sync",
-                    "no other replica is in sync; 'hasys directory status' shows why",
+                    "no other replica is in sync; 'hasys data status' shows why",
                 )
             )
         verification = self._verification = ReplicaVerification(others)
@@ -511,7 +511,7 @@ class WorkerSupervisor:
             raise Refused(
                 msg(
                     "agent_directory.replica_incomplete",
-                    "the replica on {node} is incomplete; 'hasys directory status' shows what it is waiting for",
+                    "the replica on {node} is incomplete; 'hasys data status' shows what it is waiting for",
                     node=node,
                 )
             )

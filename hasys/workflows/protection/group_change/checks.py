@@ -75,7 +75,7 @@ def _find_merge_problems(objects: Mapping[Ref, pb.Object], group: str, other: st
         for node in sorted((nodes[group] | nodes[other]) - own):
             yield msg(
                 "group_change.different_nodes",
-                "the groups must have the same nodes; first run 'hasys member include {node} {group}'",
+                "the groups must have the same nodes; first run 'hasys node include {node} {group}'",
                 node=node,
                 group=name,
             )

@@ -135,7 +135,7 @@ class GroupEditor:
             raise Refused(
                 msg(
                     "group_change.path_not_replicated",
-                    "{path} is in no replicated directory of {group}; see 'hasys get directories -g {group}'",
+                    "{path} is in no replicated directory of {group}; see 'hasys config get directories -g {group}'",
                     path=path,
                     group=self._group,
                 )

@@ -105,7 +105,7 @@ async def test_mail_of_failover_and_split_brain_arrives_in_english_and_korean(
     assert "두 노드에서 동시에 실행" in minsu[1]["Subject"]
     for mail in (john[1], minsu[1]):
         assert mail["Importance"] == "high"
-        assert "hasys quarantine list" in mail.get_content()
+        assert "hasys data quarantine list" in mail.get_content()
     for mail in minsu:
         text = f"{mail['Subject']}\n{mail.get_content()}"
         assert not re.findall(r"[a-z]{2,} [a-z]{2,}", re.sub("`.*?`", "", text))

@@ -145,7 +145,7 @@ def test_module_is_chosen_only_if_it_covers_the_service(
 
 
 def test_service_whose_module_has_questions_is_referred_to_it() -> None:
-    with pytest.raises(Refused, match="hasys module install samba"):
+    with pytest.raises(Refused, match="hasys protect --module samba"):
         choose_module(ServiceProfile("smbd.service", NEEDED))
 
 

@@ -5,12 +5,8 @@ A command line that is stored, or sent to another node, uses the former names, b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
-
-import click
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
+import re
+from collections.abc import Iterable
 
 FORMER_COMMANDS = {
     "adopt": "protect --from",
@@ -88,39 +84,10 @@ def with_former_words(arguments: Iterable[str]) -> set[str]:
     return words.union(*(former.split() for former, current in names.items() if words.issuperset(current.split())))
 
 
-class RenamedOption(click.Option):
-    """An option with further spellings that only the parser knows, so that help and completion show a single one."""
-
-    def __init__(self, *args: Any, former: str, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self.former = former.split()
-
-    def add_to_parser(self, parser: Any, ctx: click.Context) -> None:
-        visible = self.opts
-        self.opts = [*visible, *self.former]
-        try:
-            super().add_to_parser(parser, ctx)
-        finally:
-            self.opts = visible
-
-
-class RenamedChoice(click.Choice[str]):
-    """A choice that also accepts the former name of each value, and passes that name to the command."""
-
-    def __init__(self, former: Mapping[str, str]) -> None:
-        super().__init__(former, case_sensitive=False)
-        self.former = former
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        return str(value) if value in self.former.values() else self.former[super().convert(value, param, ctx)]
-
-
-def renamed_option(*declarations: str, former: str, **attributes: Any) -> Callable[[_Function], _Function]:
-    """Like ``click.option``, but also accept the hidden spellings in ``former``, which are separated by spaces."""
-    return click.option(*declarations, cls=RenamedOption, former=former, **attributes)
-
-
-def accepted_spellings(parameter: click.Parameter) -> list[str]:
-    """Return all spellings of a parameter, including the hidden ones."""
-    former = parameter.former if isinstance(parameter, RenamedOption) else []
-    return [*parameter.opts, *parameter.secondary_opts, *former]
+def respell_command_line(line: str) -> str:
+    """Return a stored command line, which begins with ``hasys``, in the spelling that users know from the help."""
+    if not line.startswith("hasys "):
+        return line
+    quoted_or_flag = r"""'[^']*'|"[^"]*"| -- .*|(?<= )--[a-z-]+"""
+    line = re.sub(quoted_or_flag, lambda match: FORMER_FLAGS.get(match[0], match[0]), line)
+    return f"hasys {current_spelling(line.removeprefix('hasys '))}"
