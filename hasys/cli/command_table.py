@@ -190,7 +190,7 @@ COMMANDS = {
     ),
     "stop": _command("operations:stop", _OPERATE, msg("help_summary.stop", "Stop a group until 'hasys start' is run.")),
     "restart": _command(
-        "operations:restart", _OPERATE, msg("help_summary.restart", "Restart a group or one of its programs.")
+        "restart:restart", _OPERATE, msg("help_summary.restart", "Restart a group or one of its programs.")
     ),
     "switchover": _command(
         "operations:switchover", _OPERATE, msg("help_summary.switchover", "Move a group gracefully to another node.")

@@ -19,6 +19,7 @@ from hasys.placement import (
     farm_relays,
     farms,
     group_dependencies,
+    in_place_restart,
     maintenance,
     network_fault_failover,
     post_failover_reboot,
@@ -189,6 +190,10 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
         phase_override = Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=group.assignment.node)
     phase, reason = phase_override or phase_of(group, moved=builder.has_new_epoch(name))
+    may_be_restarting = phase_override is None and phase in (Phase.STARTING, Phase.DEGRADED)
+    restart = in_place_restart.find_running(group, builder.view) if may_be_restarting else None
+    if restart is not None:
+        phase, reason = Phase.DEGRADED, concat(restart.cause, ": ", reason)
     if phase is Phase.RUNNING and (
         degraded := [
             resource for resource in group.resources if resource.degraded and group.is_resource_report_current(resource)
@@ -209,7 +214,7 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
         builder.set_group_record(name, replace(record, phase=phase, reason=reason))
     is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
     is_handed_back = group.adoption is not None and group.adoption.phase.is_handed_back  # The service keeps running.
-    if is_new_phase and phase in _PHASE_EVENTS and not (is_reported_by_farm or is_handed_back):
+    if is_new_phase and phase in _PHASE_EVENTS and not (is_reported_by_farm or is_handed_back or restart):
         builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
 
 

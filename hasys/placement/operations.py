@@ -23,6 +23,7 @@ from hasys.placement import (
     fencing,
     group_dependencies,
     group_rules,
+    in_place_restart,
     job_waits,
     maintenance,
     network_fault_failover,
@@ -74,6 +75,8 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
     if error:
         builder.finish_operation(op, False, error)
         return
+    if op.type is OperationType.RESTART and not op.executor and _has_failed(builder.groups[op.group]):
+        op = replace(op, type=OperationType.RETRY, step="")  # The user has repaired what made the last restart fail.
     is_early = _is_discovering_nodes(builder)
     refusal = (
         msg("placement.discovering_nodes", "the new leader has not heard from every node yet")
@@ -88,6 +91,25 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
         builder.finish_operation(op, False, refusal)
     elif op.type in _RESETS_FAILOVER_COUNT and builder.groups[op.group].record.failovers:
         builder.set_group_record(op.group, replace(builder.groups[op.group].record, failovers=()))
+
+
+def _has_failed(group: Group) -> bool:
+    return not (group.farm or group.owner) and group.phase in (Phase.FAILED, Phase.BLOCKED)
+
+
+def _begin_restart(builder: DecisionBuilder, op: Operation) -> str:
+    group = builder.groups[op.group]
+    return (rolling_restart.begin if group.farm or group.owner else in_place_restart.begin)(builder, op)
+
+
+def _track_restart(builder: DecisionBuilder, op: Operation) -> None:
+    group = builder.groups.get(op.group)
+    if group is None or group.farm:
+        rolling_restart.check_progress(builder, op)
+    elif op.executor and group.assignment.epoch == op.record.epoch and not _has_failed(group):
+        in_place_restart.check_progress(builder, op)
+    else:
+        _track_group_operation(builder, op)
 
 
 def _must_defer_stop(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
@@ -120,7 +142,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     elif op.type in _AGENT_OPERATIONS:
         _track_agent_operation(builder, op)
     elif op.type is OperationType.RESTART:
-        rolling_restart.check_progress(builder, op)
+        _track_restart(builder, op)
     elif op.group:
         _track_group_operation(builder, op)
     else:
@@ -715,7 +737,7 @@ _BEGIN_HANDLERS: dict[OperationType, Callable[[DecisionBuilder, Operation], str]
     OperationType.RESTART_PROCESS: _delegate_to_agent,
     OperationType.STOP: _begin_stop,
     OperationType.START: _start,
-    OperationType.RESTART: rolling_restart.begin,
+    OperationType.RESTART: _begin_restart,
     OperationType.FENCE: fencing.begin,
     OperationType.CANCEL: scheduled_operations.cancel,
     OperationType.START_MAINTENANCE: maintenance.set_mode,

@@ -53,7 +53,8 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
     target = next((other for other in builder.view.operations if other.name == op.cancels), None)
     if target is None:
         return msg("placement.cancel_already_finished", "{operation} has already finished", operation=op.cancels)
-    if target.type is not OperationType.RESTART and (
+    is_rolling = target.type is OperationType.RESTART and builder.groups[op.group].farm
+    if not is_rolling and (
         target.record.is_running or not (target.record.job_wait_until or is_scheduled_later(builder, target))
     ):
         return msg("placement.cancel_already_started", "{operation} has already started", operation=op.cancels)

@@ -194,10 +194,13 @@ class Components:
 
     def _restart_resource(self, group: str, resource: str) -> str:
         """Restart a resource on behalf of a monitor. See :meth:`GroupReconciler.restart`."""
+        return self._require_group(group).restart(resource)
+
+    def _require_group(self, group: str) -> GroupReconciler:
         reconciler = self.groups.get(group)
         if reconciler is None:
             raise TemporaryError(msg("agent.group_not_here", "{group} is not running on this node", group=group))
-        return reconciler.restart(resource)
+        return reconciler
 
     def _on_guard_change(self, group: str | None) -> None:
         """Wake the components that depend on the guard's state of one group, or of all groups if it is None."""

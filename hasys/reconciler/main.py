@@ -204,6 +204,7 @@ class Agent(Components):
             self._get_step_handler,
             self._run_drill,
             self.config.path,
+            restart_group=lambda group, only: self._require_group(group).restart_in_place(only),
             get_level=lambda: self.cache.level,
             get_fencings=self.cache.fencings.values,
             get_drill_progress=lambda: self._drills.progress,

@@ -36,6 +36,8 @@ class Supervision(Enum):
     """
     MAINTENANCE = auto()
     """The group or the node is in maintenance mode. No service is restarted."""
+    RESTART = auto()
+    """An operator is restarting the group. This suspends only its monitors, so drivers never see this value."""
 
 
 @value_class
@@ -200,6 +202,8 @@ class Driver(ABC):
     """Whether :meth:`flush` does any work."""
     flush_timeout: ClassVar[float] = 10.0
     """The time in seconds that a graceful stop waits for :meth:`flush`."""
+    restarts_itself: ClassVar[bool] = False
+    """Whether an operator's restart calls :meth:`restart`, because :meth:`stop` would give up more than the program."""
     serves_file_system: ClassVar[bool] = False
     """Whether a process of hasys serves the resource's mount, so that the mount dies with that process."""
 
@@ -289,6 +293,14 @@ class Driver(ABC):
         The resource then starts without waiting for the group's next retry. The call may be cancelled.
         """
         return False
+
+    async def check_restart(self) -> None:
+        """Raise ``HasysError`` if the program would not survive :meth:`restart`. Nothing has been stopped yet."""
+        return
+
+    async def restart(self) -> None:
+        """Restart the program while :meth:`run` continues, and return when it serves. See :attr:`restarts_itself`."""
+        return
 
     async def flush(self) -> None:
         """Do work that shortens a move while the resource still serves, such as writing cached data to disk.

@@ -66,6 +66,8 @@ def describe_operation(spec: pb.OperationSpec) -> str:
             "operation_name.restart_process", "restart of the {process} of {node}", process=spec.role, node=spec.node
         )
     text = operation_name(pb.OperationSpec.Type.Name(spec.type))
+    if spec.type == pb.OperationSpec.Restart and spec.step:
+        return msg("operation_name.of_resource", "{action} of {name}", action=text, name=spec.step)
     if spec.group:
         text = msg("operation_name.of_group", "{action} of {group}", action=text, group=spec.group)
     if spec.role:

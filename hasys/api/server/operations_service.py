@@ -6,14 +6,16 @@ import hashlib
 import secrets
 
 from hasys.api.schema.errors import Denied, Fault, Invalid
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import Ref, unwrap_resource
 from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.protobuf_time_conversion import format_time, now
+from hasys.api.schema.restart_plan import plan_restart
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.command_tracker import CommandTracker
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Conflict, NotFound
+from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.model.placement_records import Phase
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -74,6 +76,7 @@ class OperationsService:
             )
         ref = Ref("Operation", "", name)
         validate_operation(ref, spec, self._machine)
+        resolve_restart(ref, spec, self._machine)
         resolve_times(ref, spec)
         if spec.cancels:
             self._check_cancel_target(ref, spec)
@@ -165,6 +168,25 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
         )
     if faults:
         raise Invalid(faults)
+
+
+def resolve_restart(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachine) -> None:
+    """Address a valid restart of a running group to its Active. Raise ``Invalid`` if it has nothing to restart."""
+    group = machine.group(spec.group) if spec.type == pb.OperationSpec.Restart else None
+    if group is None or group.spec.mode == pb.GroupSpec.Farm or group.metadata.owner:
+        return
+    if machine.cluster_level < cluster_level.ONLINE_SETTINGS:
+        feature = msg("feature.restart_in_place", "the restart of a group that is not a farm")
+        message = cluster_level.upgrade_required_message(feature, cluster_level.ONLINE_SETTINGS)
+        raise Invalid([Fault(ref, "spec.type", message)])
+    if group.status.phase in (Phase.RUNNING, Phase.DEGRADED):
+        try:
+            plan_restart(
+                spec.group, filter(None, map(unwrap_resource, machine.members_of(spec.group).values())), spec.step
+            )
+        except Refused as error:
+            raise Invalid([Fault(ref, "spec.step", str(error))]) from None
+        spec.by = group.status.assignment.node
 
 
 def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:

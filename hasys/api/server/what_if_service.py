@@ -12,7 +12,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.operations_service import validate_operation
+from hasys.api.server.operations_service import resolve_restart, validate_operation
 from hasys.conversion.placement_input import operation_of
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
@@ -111,6 +111,7 @@ class WhatIfService:
         operation.spec.ClearField("at")  # as if it started now
         operation.metadata.name, operation.spec.actor = "what-if", actor
         validate_operation(Ref("Operation", "", operation.metadata.name), spec, self._machine)
+        resolve_restart(Ref("Operation", "", operation.metadata.name), operation.spec, self._machine)
         requested = operation_of(operation, view.now)
         record, outcomes = await self._simulate(what_if.predict_operation, requested, view)
         response = api.WhatIfResponse(refused=record.state is OperationState.FAILED)

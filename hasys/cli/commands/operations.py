@@ -6,7 +6,6 @@ import contextlib
 import sys
 from collections.abc import Iterator
 from datetime import datetime
-from functools import partial
 
 import click
 from click.core import ParameterSource
@@ -390,13 +389,13 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
 
 
 def _make_single_argument_command(
-    kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str, default_timeout: str = _DEFAULT_TIMEOUT
+    kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str
 ) -> click.Command:
     """Return a command for an operation whose only argument is the name of a group or node."""
 
     @click.command(_OperationType.Name(kind).lower(), help=help_text)
     @click.argument(subject.name, type=subject)
-    @partial(operation_options, default_timeout=default_timeout)
+    @operation_options
     def command(reason: str, timeout: float, **named: str) -> None:
         # group or node
         execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]
@@ -429,13 +428,6 @@ def _dependents_warning(spec: pb.OperationSpec) -> str:
     return ""
 
 
-restart = _make_single_argument_command(
-    _OperationType.Restart,
-    GROUP,
-    "Restart the farm GROUP one node at a time.\n\nThe other nodes keep serving. 'hasys cancel' skips the "
-    "nodes that have not restarted yet.",
-    default_timeout="1h",
-)
 resume = _make_single_argument_command(_OperationType.Resume, GROUP, "Re-enable automatic failover for GROUP.")
 undrain = _make_single_argument_command(
     _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups move back only with failback."
@@ -469,7 +461,7 @@ def _confirm_differences(spec: pb.OperationSpec, *, yes: bool) -> None:
             confirm_planned_move(spec, ask=_confirm if not yes and _is_interactive() else None)
 
 
-def _complete_step_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_step_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Complete STEP with the names of the group's resources."""
     return [
         name for name in fetch_object_names(ctx, RESOURCE_KINDS, ctx.params["group"]) if name.startswith(incomplete)
@@ -478,7 +470,7 @@ def _complete_step_name(ctx: click.Context, parameter: click.Parameter, incomple
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.argument("step", required=False, default="", shell_complete=_complete_step_name)
+@click.argument("step", required=False, default="", shell_complete=complete_step_name)
 @operation_options
 def retry(group: str, step: str, reason: str, timeout: float) -> None:
     """Retry the failed resources of GROUP.

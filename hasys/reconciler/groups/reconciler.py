@@ -17,6 +17,8 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.adoption_records import adoption_phase, must_filter_addresses, progress_of
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.post_lease_stop_time import max_unmount_timeout
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.api.schema.restart_plan import plan_restart
 from hasys.guard.fence_plan_entries import AnyAddress
 from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
 from hasys.model.adoption import AdoptionPhase
@@ -46,8 +48,9 @@ from hasys.reconciler.groups.fence_plan_builder import (
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reporter import GroupReporter
 from hasys.reconciler.groups.resource_runner import ResourceRunner
+from hasys.reconciler.groups.restart import InPlaceRestart
 from hasys.reconciler.groups.teardown import GroupReleaser, detach_group
-from hasys.reconciler.network.connection_holds import GroupConnectionHold
+from hasys.reconciler.network.connection_holds import LISTEN_GRACE_SECONDS, GroupConnectionHold
 from hasys.reconciler.work_queue import FORGET
 from hasys.resources.driver import (
     Driver,
@@ -130,6 +133,7 @@ class GroupReconciler:
         """Whether the group is assigned here, is permitted, and should run."""
         self._is_restarting = False
         """Whether all resources are being stopped before any of them starts again."""
+        self._restart: InPlaceRestart | None = None
         self._state: GroupState | None = None
         """The last state that this agent observed. While it is None, any record of a previous agent remains valid."""
         self._is_recorded = False
@@ -144,8 +148,7 @@ class GroupReconciler:
         self._connection_hold = self._create_connection_hold()
         self.serving_epoch = 0
         """The epoch under which all resources came up here, or 0 if they have not."""
-        self.monitor_suspension = Supervision.NORMAL
-        """Why the group's monitors are suspended on this node, or ``NORMAL`` if they are not."""
+        self._monitor_suspension = Supervision.NORMAL
         self.handover_outcomes: dict[AdoptionPhase, str] = {}
         """The error of this node's part in a phase of an adoption, or "" once that part is complete."""
 
@@ -184,12 +187,17 @@ class GroupReconciler:
         name, runner = max(down, key=lambda item: item[1].has_given_up, default=("", None))
         return "" if runner is None else concat(name, ": ", runner.driver.condition.message)
 
+    @property
+    def monitor_suspension(self) -> Supervision:
+        """Why the group's monitors are suspended on this node, or ``NORMAL`` if they are not."""
+        return self._monitor_suspension if self._restart is None else Supervision.RESTART
+
     def _update_monitor_suspension(self) -> None:
         """Suspend the monitors together with supervision, and resume them once the stopped services are back."""
         supervision = self._context.get_supervision(self.name) if self._is_running else Supervision.NORMAL
         is_back = not self._is_running or all(runner.is_up or runner.has_given_up for runner in self._runners.values())
         if supervision is not Supervision.NORMAL or is_back:
-            self.monitor_suspension = supervision
+            self._monitor_suspension = supervision
 
     def _record_local_state(self) -> None:
         """Record the group's local state, which ``hasys status`` reads when there is no quorum."""
@@ -290,6 +298,40 @@ class GroupReconciler:
         runner.stop(force=False)
         self._context.wake(self.name)
         return msg("agent.resource_restarting", "restarting {name}", name=name)
+
+    async def restart_in_place(self, only: str = "") -> str:
+        """Restart the programs, or the resource ``only`` and its dependents, and describe the result.
+
+        Raises ``HasysError``. The programs then start again as far as they can.
+        """
+        context, epoch, hold = self._context, self._epoch, self._connection_hold
+
+        def is_current() -> bool:
+            return (
+                self._epoch == epoch and self._is_running and context.get_supervision(self.name) is Supervision.NORMAL
+            )
+
+        if self._restart is not None:
+            raise TemporaryError(msg("restart.in_progress", "{group} is already restarting", group=self.name))
+        if not self._is_running or any(runner.driver.held_resources for runner in self._runners.values()):
+            raise TemporaryError(msg("agent.group_not_here", "{group} is not running on this node", group=self.name))
+        if not is_current():
+            raise TemporaryError(
+                msg("agent.restart_suspended", "restarts are suspended for maintenance or a package upgrade")
+            )
+        plan = plan_restart(self.name, (runner.resource for runner in self._runners.values()), only)
+        stop_timeout = duration_field_seconds(context.cache.groups[self.name].spec.failover, "stop_timeout")
+        self._restart = InPlaceRestart(plan, self._runners, stop_timeout, is_current, lambda: context.wake(self.name))
+        try:
+            context.wake(self.name)
+            await hold.hold_for_restart(self._runners.values())
+            await self._restart.run()
+        finally:
+            self._restart = None
+            context.wake(self.name)
+            if self._epoch == epoch:
+                await hold.hold_for_restart(self._runners.values(), LISTEN_GRACE_SECONDS)
+        return msg("restart.done", "restarted {names} on {node}", names=", ".join(plan), node=context.node)
 
     async def _reconcile(self) -> float | None:
         context = self._context
@@ -644,6 +686,7 @@ class GroupReconciler:
             self._context.cache.resources(self.name),
         )
         startable.difference_update(*(runner.driver.held_resources for runner in self._runners.values()))
+        startable.difference_update(self._restart.held if self._restart is not None else ())
         for name, runner in self._runners.items():
             if _is_deleted(resources.get(name)):
                 continue  # It only waits for its turn to stop.

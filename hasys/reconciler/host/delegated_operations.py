@@ -92,6 +92,7 @@ class CommandExecutor:
         get_fencings: Callable[[], Iterable[pb.Fencing]],
         get_level: Callable[[], int],
         get_drill_progress: Callable[[], int] = lambda: 0,
+        restart_group: Callable[[str, str], Awaitable[str]] | None = None,
     ) -> None:
         """Create the executor.
 
@@ -106,6 +107,7 @@ class CommandExecutor:
         self._restarter = restarter
         self._get_handler = get_handler
         self._drill = drill
+        self._restart_group = restart_group
         self._get_drill_progress = get_drill_progress
         self._get_level = get_level
         self._get_fencings = get_fencings
@@ -136,7 +138,8 @@ class CommandExecutor:
             tasks.start_soon(self._execute_and_report, name, spec)
 
     async def _execute_and_report(self, name: str, spec: pb.OperationSpec) -> None:
-        async with self._limiter:
+        # Slow restarts must not delay a fence. Each group has at most one.
+        async with nullcontext() if spec.type == pb.OperationSpec.Restart else self._limiter:
             try:
                 result = await self._execute_at_most_once(name, spec)
             except OSError as e:  # Usually a full disk, which must not crash the agent.
@@ -183,6 +186,8 @@ class CommandExecutor:
     async def _run_operation_by_type(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
         if spec.type == pb.OperationSpec.Fence:
             return await self._run_fence_agent(spec)
+        if spec.type == pb.OperationSpec.Restart:
+            return await self._run_restart(spec)
         if spec.type == pb.OperationSpec.Run:
             log.warning("%s runs %s as %s", spec.actor, list(spec.command), spec.user or "root")
             timeout = spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
@@ -196,6 +201,19 @@ class CommandExecutor:
             return _build_result(await self._restarter.restart(spec.role), exited=True)
         except HasysError as e:
             return _build_result(str(e))
+
+    async def _run_restart(self, spec: pb.OperationSpec) -> pb.RunResult:
+        log.warning("%s is restarting %s", spec.actor, spec.step or spec.group)
+        try:
+            assert self._restart_group is not None
+            return _build_result(await self._restart_group(spec.group, spec.step), exited=True)
+        except HasysError as e:
+            return _build_result(str(e))
+        except Exception as e:  # Do not affect the other groups on this node.
+            log.exception("unexpected error in the restart of %s", spec.group)
+            return _build_result(
+                msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
+            )
 
     def _relaying_progress(self, name: str, call: StepCall[Any], timeout: float) -> StepDeadline | nullcontext[None]:
         """Keep the leader and the command waiting for a drill that extends its own timeout."""

@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema import kinds
 from hasys.api.schema.operation_validation import LOCAL_TYPES
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.restart_plan import plan_restart
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import farm_of
@@ -137,11 +138,27 @@ class LocalOperations:
         log.warning("%s: %s by %s without a majority", spec.group, _Type.Type.Name(spec.type), spec.actor)
         if spec.type == _Type.Stop:
             await self._stops.add(spec.group)
+        elif spec.type == _Type.Restart and self._can_restart_in_place(spec, held):
+            await held[0].restart_in_place(spec.step)
+            return
         else:
             await self._stops.remove(spec.group)
             for group in held:
                 group.request_attempt(spec.step, restart=spec.type == _Type.Restart)
         await self._wait_for(spec.group, Phase.STOPPED if spec.type == _Type.Stop else Phase.RUNNING)
+
+    def _can_restart_in_place(self, spec: pb.OperationSpec, held: list[GroupReconciler]) -> bool:
+        """Return whether to restart only programs. A farm, a failed group and one without programs restart whole."""
+        cache = self._context.cache
+        if cache.groups[spec.group].spec.mode == pb.GroupSpec.Farm or held[0].local_phase is Phase.FAILED:
+            return False
+        try:
+            plan_restart(spec.group, cache.resources(spec.group).values(), spec.step)
+        except Refused:
+            if spec.step:
+                raise
+            return False
+        return True
 
     async def _wait_for(self, name: str, desired: Phase) -> None:
         async for _ in Attempts(MAX_WAIT_SECONDS, POLL_SECONDS):

@@ -46,6 +46,7 @@ METRICS_INTERVAL_SECONDS = 3.0
 CONFIRM_TIMEOUT_SECONDS, CONFIRM_RETRY_SECONDS = 0.5, 0.1
 """The timeout of one attempt to confirm this node's Node object, and the delay before the next attempt."""
 _SUSPENDED = {
+    Supervision.RESTART: msg("agent.monitor_in_restart", "suspended for a restart"),
     Supervision.MAINTENANCE: msg("agent.monitor_in_maintenance", "suspended for maintenance"),
     Supervision.PACKAGE_UPGRADE: msg("agent.monitor_in_upgrade", "suspended for a package upgrade"),
 }

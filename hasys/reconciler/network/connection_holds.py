@@ -153,6 +153,13 @@ class GroupConnectionHold:
                 deadlines |= {(HoldMode.ALL, a): began + min(limit, CLOSED_SECONDS) for a, limit in limits.items()}
             await self._holds.hold(self._group, deadlines)
 
+    async def hold_for_restart(self, runners: Iterable[ResourceRunner], at_most: float = math.inf) -> None:
+        """Make the connections wait that would be refused. Programs that keep running keep getting theirs."""
+        if self._holds is not None and not self._is_stopping:
+            now, limits = anyio.current_time(), _limits(runners)
+            deadlines = {(HoldMode.REFUSED, address): now + min(limit, at_most) for address, limit in limits.items()}
+            await self._holds.hold(self._group, deadlines)
+
     def poll_drained(self, runners: Iterable[ResourceRunner]) -> bool:
         """Stop admitting connections on the first call, and return whether the service may stop now."""
         if not self._is_stopping:

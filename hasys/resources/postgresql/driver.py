@@ -22,6 +22,7 @@ from hasys.resources.application.service_interface import ServiceExit, ServicePa
 from hasys.resources.application.service_restart_supervisor import RestartPolicy
 from hasys.resources.deadline import Deadline, DiskProbe
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State, Supervision
+from hasys.resources.postgresql.configuration import actions
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica import STOP_TIMEOUT_SECONDS, PostgresReplica
 from hasys.resources.postgresql.server import RECOVERY_STALL_SECONDS
@@ -60,6 +61,7 @@ class PostgreSQLDriver(Driver):
 
     kind = "PostgreSQL"
     reports_commit_waits = True
+    restarts_itself = True
     supports_flush = True
     flush_timeout = 30.0  # The rest of the checkpoint is written during the outage.
 
@@ -175,6 +177,12 @@ class PostgreSQLDriver(Driver):
         self._handle.on_change = lambda: None  # The replica's status would show the stopped server as starting.
         await wait_while_deferred(self, result)
         self._handle.on_change = lambda: self._report_replica_status(replica)
+
+    async def check_restart(self) -> None:
+        await actions.reload((await self._handle.get_replica()).context, None)
+
+    async def restart(self) -> None:
+        await actions.restart((await self._handle.get_replica()).context, None, wait_for_limits=False)
 
     async def flush(self) -> None:
         """Run a checkpoint before the virtual IP is removed, so that the shutdown checkpoint has little to write."""

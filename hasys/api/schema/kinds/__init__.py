@@ -165,7 +165,7 @@ def wrap(message: ObjectMessage) -> pb.Object:
 def executing_node_of(spec: pb.OperationSpec) -> str:
     """Return the node whose agent executes the operation, or "" if the controllers execute it."""
     node_types = (pb.OperationSpec.Run, pb.OperationSpec.RestartProcess)
-    return spec.node if spec.type in node_types else spec.by if spec.type == pb.OperationSpec.Fence else ""
+    return spec.node if spec.type in node_types else spec.by
 
 
 def copy_object(obj: pb.Object) -> pb.Object:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -39,6 +39,7 @@ KIND = ResourceKind[pb.Application](
     start_duration=_start_duration,
     feature_level=_required_cluster_level,
     can_freeze=lambda resource: True,
+    restart_role=lambda resource: RestartRole.PROGRAM,
     columns=(Column("COMMAND", _format_command),),
     status_columns=(RESTARTS_COLUMN,),
     needs_software=True,

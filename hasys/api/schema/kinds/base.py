@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 from google.protobuf.message import Message
@@ -58,6 +59,21 @@ class Resource(Protocol):
 
 
 ResourceT = TypeVar("ResourceT", bound=Resource)
+
+
+class RestartRole(Enum):
+    """What ``hasys restart`` does with a resource."""
+
+    KEPT = auto()
+    """It keeps running."""
+    STORAGE = auto()
+    """It keeps running, and so does everything that starts before it. A kind with a mount point counts as this."""
+    PROGRAM = auto()
+    """It restarts with its group, and with any resource that starts before it."""
+    EXPORT = auto()
+    """Like a program, but an address that starts after it restarts too, or clients would find their files missing."""
+    STEP = auto()
+    """It is repeated if it is named, or if it starts directly after a resource that restarts."""
 
 
 class Column(NamedTuple):
@@ -155,6 +171,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
 
     start_duration: Callable[[ResourceT], float] = lambda resource: 0.0
     """Return the seconds that a start may take according to the spec."""
+    restart_role: Callable[[ResourceT], RestartRole] = lambda resource: RestartRole.KEPT
+    """Return what a restart in place does with the resource."""
     outlives_lease: bool = True
     """Whether the resource can still act after the node's lease has expired."""
     can_freeze: Callable[[ResourceT], bool] = lambda resource: False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hasys.api.schema.kinds.base import Column, ResourceKind, format_argv
+from hasys.api.schema.kinds.base import Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.cluster_level import ROLE_COMMANDS
 from hasys.model.coded_messages import msg
@@ -43,5 +43,6 @@ KIND = ResourceKind[pb.CommandStep](
     check_spec=_check_spec,
     feature_level=_required_cluster_level,
     can_freeze=lambda command: not command.spec.HasField("standby"),  # Its programs run outside the fence.
+    restart_role=lambda step: RestartRole.PROGRAM if step.spec.HasField("undo") else RestartRole.STEP,
     columns=(Column("COMMAND", lambda step: format_argv(step.spec.run.command)),),
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -17,6 +17,7 @@ KIND = ResourceKind[pb.Database](
     editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
     start_duration=lambda database: duration_field_seconds(database.spec, "start_timeout"),
     can_freeze=lambda resource: True,
+    restart_role=lambda resource: RestartRole.PROGRAM,
     columns=(
         Column("START", lambda database: format_argv(database.spec.start)),
         Column("USER", lambda database: database.spec.user),

@@ -6,7 +6,7 @@ import re
 from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
-from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKind
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKind, RestartRole
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.string_formats import check_mount_point
 from hasys.model.cluster_level import MIGRATION_LEVEL
@@ -116,6 +116,14 @@ def _needs_node_fencing(resource: pb.OcfResource) -> bool:
     return not (is_standard_agent(spec.agent, PROCESS_AGENTS | HARMLESS_AGENTS) or find_mount(spec))
 
 
+def _restart_role(resource: pb.OcfResource) -> RestartRole:
+    spec = resource.spec
+    if is_standard_agent(spec.agent, STORAGE_AGENTS):
+        return RestartRole.STORAGE
+    # The stop of a promotable resource only demotes it.
+    return RestartRole.KEPT if spec.promotable or is_standard_agent(spec.agent, ADDRESS_AGENTS) else RestartRole.PROGRAM
+
+
 def _find_notes(resource: pb.OcfResource, group: pb.Group | None) -> Iterator[str]:
     if is_standard_agent(resource.spec.agent, ADDRESS_AGENTS):
         yield msg("ocf.prefer_virtual_ip", "use a VirtualIP instead, whose address the kernel blocks on a lost node")
@@ -150,6 +158,7 @@ KIND = ResourceKind[pb.OcfResource](
     start_duration=lambda resource: duration_field_seconds(resource.spec.timeouts, "start") or DEFAULT_TIMEOUT_SECONDS,
     unmount_timeout=lambda resource: UNMOUNT_TIMEOUT_SECONDS if find_mount(resource.spec) else None,
     needs_node_fencing=_needs_node_fencing,
+    restart_role=_restart_role,
     columns=(Column("AGENT", lambda resource: resource.spec.agent),),
     status_columns=(RESTARTS_COLUMN,),
     needs_software=True,

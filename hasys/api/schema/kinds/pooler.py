@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind, RestartRole
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -85,6 +85,7 @@ KIND = ResourceKind[pb.Pooler](
     used_groups=lambda pooler: (pooler.spec.database_group,),
     editable=("pauseTimeout",),
     can_freeze=lambda resource: True,
+    restart_role=lambda resource: RestartRole.PROGRAM,
     columns=(
         Column("DATABASE", lambda pooler: f"{pooler.spec.database_group}/{pooler.spec.database}"),
         Column("PORT", lambda pooler: str(port_of(pooler.spec))),

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind, RestartRole
 from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
 from hasys.api.schema.postgresql_stanzas import complete_read_only
 from hasys.model import cluster_level
@@ -117,6 +117,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     has_replicas=True,
     can_freeze=lambda resource: True,
     editable=("alone", "restart"),
+    restart_role=lambda resource: RestartRole.PROGRAM,
     columns=(Column("CLUSTER", lambda database: database.spec.cluster),),
     status_columns=(Column("REPLICAS", _format_replicas),),
     needs_software=True,

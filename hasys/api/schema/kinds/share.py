@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.api.schema.kinds.base import Column, ResourceKind, RestartRole
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.Share](
@@ -12,6 +12,7 @@ KIND = ResourceKind[pb.Share](
     aliases=(),
     message=pb.Share,
     level=9,
+    restart_role=lambda share: RestartRole.EXPORT,
     columns=(
         Column("PATH", lambda share: share.spec.path),
         Column("PROTOCOL", lambda share: pb.ShareSpec.Protocol.Name(share.spec.protocol)),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -28,6 +28,7 @@ KIND = ResourceKind[pb.SystemdUnit](
     start_duration=lambda unit: duration_field_seconds(unit.spec, "start_timeout"),
     feature_level=_required_cluster_level,
     can_freeze=lambda resource: True,
+    restart_role=lambda resource: RestartRole.PROGRAM,
     columns=(Column("UNIT", lambda unit: unit.spec.unit),),
     status_columns=(RESTARTS_COLUMN,),
     needs_software=True,

@@ -92,7 +92,7 @@ def _record_common_scenarios(recorder: Recorder) -> None:
     lab = recorder.cluster.lab
     with recorder.scenario("switchover"):
         with suppress(CommandFailed):
-            recorder.hasys("restart", recorder.group)  # This is refused, because the group is not a farm.
+            recorder.hasys("switchover", recorder.group, recorder.active_and_standby()[0])  # This is refused.
         recorder.hasys("switchover", recorder.group)
     with recorder.scenario("power-loss"):
         lab.power_off(recorder.active_and_standby()[0])
