@@ -10,6 +10,7 @@ from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
+from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.api.schema.unfinished_commands import NEW_DATA_LABEL
@@ -254,6 +255,8 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
 def monitor_failures_of(obj: pb.Object) -> Iterator[MonitorFailure]:
     """Yield a monitor's failures that call for an action, one per node. Other objects yield nothing."""
     for node, result in sorted(obj.monitor.status.nodes.items()):
+        if not covers_node(obj.monitor.spec, node):
+            continue  # The result predates a change of the monitor's nodes.
         if result.state == "Failed" and result.action in ("Failover", "Stop", "Prefer"):
             action, spec = MonitorAction(result.action), obj.monitor.spec
             delay = 0.0 if result.epoch else seconds(spec.interval) + seconds(spec.timeout)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.monitor_validation import covers_node
 from hasys.model.coded_messages import join_texts, msg, restore_codes
 from hasys.v1 import objects_pb2 as pb
 
@@ -32,6 +33,8 @@ def _unmet_reason(group: pb.Group, monitor: str, node: str, members: Mapping[Ref
     obj = members.get(Ref("Monitor", group.metadata.name, monitor))
     if obj is None or obj.monitor.metadata.HasField("deleting"):
         return msg("placement.precondition_no_monitor", "the monitor does not exist")
+    if not covers_node(obj.monitor.spec, node):
+        return ""
     result = obj.monitor.status.nodes.get(node)
     fresh = result is not None and result.observed_generation == obj.monitor.metadata.generation
     if result is None or not fresh or result.state in ("Idle", "Waiting", ""):

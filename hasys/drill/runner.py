@@ -11,6 +11,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource, kind_name
+from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.drill.agent_messages import Finished, Outcome, Step, send
@@ -206,7 +207,7 @@ async def _run_monitor(
     spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
     # Each kind is a field of the spec.
     is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]
-    if not is_drilled or spec.on == mpb.MonitorSpec.Standby:
+    if not is_drilled or spec.on == mpb.MonitorSpec.Standby or not covers_node(spec, node):
         return _make_report_step(monitor, Outcome.LEFT_OUT)
     environment = {"HASYS_NODE": node, "HASYS_GROUP": group, "HASYS_MONITOR": name, "HASYS_DRILL": "1"}
     agent_state = AgentState(

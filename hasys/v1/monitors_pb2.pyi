@@ -106,6 +106,7 @@ class MonitorSpec(_message.Message):
     AT_VIRTUAL_IP_FIELD_NUMBER: _builtins.int
     TRACKING_FIELD_NUMBER: _builtins.int
     PROOF_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
     failures: _builtins.int
     """The number of consecutive failed checks that triggers the action."""
     action: Global___MonitorSpec.Action.ValueType
@@ -212,6 +213,10 @@ class MonitorSpec(_message.Message):
     def proof(self) -> Global___ProofSettings:
         """Makes this check the judge of whether the group works on a node, in a drill or after a move. A failure there makes the group not redundant. Requires action: Alert."""
 
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Limits the check to these nodes. If empty, it applies to all nodes of the group."""
+
     def __init__(
         self,
         *,
@@ -244,10 +249,11 @@ class MonitorSpec(_message.Message):
         at_virtual_ip: _builtins.bool = ...,
         tracking: _builtins.bool = ...,
         proof: Global___ProofSettings | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "ping", b"ping", "process", b"process", "process_count", b"process_count", "proof", b"proof", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "action", b"action", "at_virtual_ip", b"at_virtual_ip", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "on", b"on", "ping", b"ping", "process", b"process", "process_count", b"process_count", "proof", b"proof", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "tracking", b"tracking", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "action", b"action", "at_virtual_ip", b"at_virtual_ip", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "nodes", b"nodes", "on", b"on", "ping", b"ping", "process", b"process", "process_count", b"process_count", "proof", b"proof", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "tracking", b"tracking", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__failures: _TypeAlias = _typing.Literal["failures"]  # noqa: Y015
     _WhichOneofArgType__failures: _TypeAlias = _typing.Literal["_failures", b"_failures"]  # noqa: Y015

@@ -29,11 +29,17 @@ def monitor_type(spec: mpb.MonitorSpec) -> str:
     return next((spelling for name, spelling in MONITOR_TYPES.items() if spec.HasField(name)), "")  # type: ignore[arg-type]
 
 
+def covers_node(spec: mpb.MonitorSpec, node: str) -> bool:
+    """Return whether the monitor applies to the node. If not, nothing on that node may wait for its result."""
+    return not spec.nodes or node in spec.nodes
+
+
 def monitored_nodes(spec: mpb.MonitorSpec, nodes: Sequence[str], active: str) -> list[str]:
     """Return the nodes on which the monitor runs while ``active`` has the group. If no node has it, return all."""
+    covered = [node for node in nodes if covers_node(spec, node)]
     if spec.on == mpb.MonitorSpec.All or active not in nodes:
-        return list(nodes)
-    return [node for node in nodes if (node == active) == (spec.on == mpb.MonitorSpec.Active)]
+        return covered
+    return [node for node in covered if (node == active) == (spec.on == mpb.MonitorSpec.Active)]
 
 
 def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
@@ -184,6 +190,8 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
 
 
 def _check_proof(spec: mpb.MonitorSpec, kind: str) -> Iterator[Problem]:
+    if spec.nodes:
+        yield "spec.nodes", msg("validation.proof_nodes", "a proof applies to every node: remove this field")
     if kind not in ("tcp", "http", "script", "process", "service"):
         yield (
             "spec.proof",

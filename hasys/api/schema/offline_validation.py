@@ -84,7 +84,7 @@ def _check_members_of_external_group(members: Sequence[pb.Object], name: str) ->
 def _describe_unchecked(objects: Sequence[pb.Object], groups: Sequence[str], addresses: Sequence[str]) -> list[str]:
     nodes = {node.name for obj in objects for node in obj.group.spec.nodes}
     nodes |= {ref.name for ref in map(ref_of, objects) if ref.kind == "Fencing"}
-    nodes |= {name for obj in objects for name in obj.fencing.spec.nodes}
+    nodes |= {name for obj in objects for name in (*obj.fencing.spec.nodes, *obj.monitor.spec.nodes)}
     lines = []
     if nodes:
         lines.append(

@@ -319,6 +319,16 @@ class _Validator:
         resources = {member.name: member.kind for member in self._state.resources_of_group(ref.group)}
         for field, message in monitor_validation.check_references(monitor.spec, resources):
             yield Fault(ref, field, message)
+        for index, name in enumerate(monitor.spec.nodes):
+            # A node can leave the group for a while, so any node of the cluster is valid.
+            if (node := self._view.node(name)) is None or node.spec.role == pb.NodeSpec.Witness:
+                problem = msg(
+                    "validation.monitor_node",
+                    "{node!r} is not a node that runs groups: use one of {names}",
+                    node=name,
+                    names=self._state.format_runnable_node_names(),
+                )
+                yield Fault(ref, f"spec.nodes[{index}]", problem)
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
             if other and self._state.group(other) is None:
                 yield Fault(

@@ -32,7 +32,7 @@ EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
         "volume.usedLimit", "virtualIP", "traffic", "tcp.host", "tcp.port", "tcp.expect", "http", "ip", "group",
         "service", "hasys", "replication", "copy", "interval", "timeout", "failures", "startDelay", "action", "on",
         "restart.resource", "restart.timeout", "restart.startTime", "restart.retries", "restart.backoff",
-        "restart.then", "atVirtualIP",
+        "restart.then", "atVirtualIP", "nodes",
     ),
 }  # fmt: skip
 """For each kind, the editable paths below ``spec``, including their subfields. All others need an administrator."""

@@ -563,6 +563,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
             return msg("feature.last_node", "the setting lastNode"), cluster_level.LAST_NODE
         case "Cluster" if obj.cluster.spec.profile == "fastest":
             return msg("feature.profile_fastest", "the profile fastest"), cluster_level.FAILOVER_OPTIONS
+        case "Monitor" if obj.monitor.spec.nodes:
+            return msg("feature.monitor_nodes", "a monitor for particular nodes"), cluster_level.ONLINE_SETTINGS
         case "Monitor" if obj.monitor.spec.HasField("proof"):
             return msg("feature.proof", "a proof"), cluster_level.APPLICATIONS
         case "Monitor" if obj.monitor.spec.tracking:

@@ -89,11 +89,10 @@ async def _try_monitors(
 
 
 async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor) -> list[str]:
-    """Return the nodes on which the monitor would currently run."""
+    """Return the nodes on which the monitor would currently run, or else those to which it is limited."""
     group = (await cluster.get("Group", monitor.metadata.group)).group
-    return monitored_nodes(
-        monitor.spec, [candidate.name for candidate in group.spec.nodes], group.status.assignment.node
-    )
+    nodes = [candidate.name for candidate in group.spec.nodes]
+    return monitored_nodes(monitor.spec, nodes, group.status.assignment.node) or list(monitor.spec.nodes)
 
 
 def _result_cell(response: api.TryMonitorResponse) -> Text:

@@ -121,6 +121,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         _NAME,
         Column("WATCHES", lambda o: standard_field("MonitorSpec", monitor_type(o.spec))),
         Column("ON", lambda o: mpb.MonitorSpec.Where.Name(o.spec.on)),
+        Column("NODES", lambda o: ",".join(o.spec.nodes), wide=True),
         Column("INTERVAL", lambda o: format_duration(o.spec.interval) or "5s"),
         Column("ACTION", lambda o: mpb.MonitorSpec.Action.Name(o.spec.action)),
         Column("STATE", _format_monitor_states),

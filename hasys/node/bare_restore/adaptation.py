@@ -10,6 +10,7 @@ from ipaddress import ip_interface, ip_network
 from google.protobuf import text_format
 
 from hasys.api.schema.kinds import Ref, resource_kind, unwrap_resource
+from hasys.api.schema.monitor_validation import covers_node
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.protection.address import complete_address
@@ -51,6 +52,7 @@ def adapt(
     local = [address for addresses in nodes[first].values() for address in addresses]
     _keep_one_site(result, local, remote)
     given = _move_addresses(result, options, local)
+    _drop_former_nodes(result, nodes)
     _drop_foreign_monitors(result, nodes)
     for group in (obj.group for obj in result.objects.values() if obj.HasField("group")):
         del group.spec.nodes[:]
@@ -87,9 +89,22 @@ def _drop_foreign_monitors(result: Adaptation, nodes: Mapping[str, Interfaces]) 
 
     def is_foreign(spec: MonitorSpec) -> bool:
         names = {*spec.network.interfaces, spec.traffic.interface} - {""}
-        return any(names - interfaces.keys() for interfaces in nodes.values())
+        return any(names - interfaces.keys() for node, interfaces in nodes.items() if covers_node(spec, node))
 
     _drop(result, [ref for ref, obj in result.objects.items() if is_foreign(obj.monitor.spec)])
+
+
+def _drop_former_nodes(result: Adaptation, nodes: Collection[str]) -> None:
+    """A monitor of particular servers says nothing about servers with other names."""
+    limited = {ref: obj.monitor.spec for ref, obj in result.objects.items() if obj.monitor.spec.nodes}
+    for spec in limited.values():
+        spec.nodes[:] = [name for name in spec.nodes if name in nodes]
+    if unused := [ref for ref, spec in limited.items() if not spec.nodes]:
+        result.objects = layouts.without(result.objects, unused)
+        names = ", ".join(map(str, unused))
+        result.warnings.append(
+            msg("bare_restore.former_nodes", "left out, because they check only former servers: {names}", names=names)
+        )
 
 
 def _drop(result: Adaptation, refs: Sequence[Ref]) -> None:

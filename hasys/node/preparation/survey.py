@@ -152,7 +152,8 @@ def _build_requirements(needs: Needs, own: Sequence[pb.Object]) -> Requirements:
     databases = (pb.PostgreSQL(spec=pb.PostgreSQLSpec(cluster=name)) for name in needs.databases)
     for resource in (*filter(None, map(unwrap_resource, own)), *databases):
         total += implementation_of(resource).requirements(resource)
-    scripts = (obj.monitor.spec.script for obj in own if obj.monitor.spec.HasField("script"))
+    monitors = (obj.monitor.spec for obj in own)
+    scripts = (spec.script for spec in monitors if spec.HasField("script") and not spec.nodes)
     has_database = any(unit.startswith("postgresql") for unit in total.units)
     return total + Requirements(helpers=tuple(map(Invocation.of, scripts)), uses_any_locale=has_database)
 

@@ -134,7 +134,7 @@ class FactReporter:
                 total += Requirements(cgroups=(f"{replicas}/{name}/{resource.metadata.name}",), replicates_itself=True)
             total += implementation_of(resource).requirements(resource)
         for _, monitor in sorted(self._cache.monitors(name).items()):
-            if monitor.spec.HasField("script"):
+            if monitor.spec.HasField("script") and not monitor.spec.nodes:  # Other nodes need not have that script.
                 total += Requirements(helpers=(Invocation.of(monitor.spec.script),))
         # A group on a single node is not compared, but its paths are off limits for the other groups.
         return total if len(group.spec.nodes) > 1 else Requirements(managed_paths=total.managed_paths)

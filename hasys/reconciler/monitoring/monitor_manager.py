@@ -14,7 +14,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.monitor_validation import monitor_type
+from hasys.api.schema.monitor_validation import covers_node, monitor_type
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import concat, msg
@@ -142,6 +142,8 @@ class MonitorManager:
         """Return whether a monitor with ``on: All`` calls for a failover here, or None if one has no result yet."""
         is_known = True
         for name, monitor in self._deps.cache.monitors(group).items():
+            if not covers_node(monitor.spec, self._deps.node):
+                continue
             if (monitor.spec.on, monitor.spec.action) == (mpb.MonitorSpec.All, mpb.MonitorSpec.Failover):
                 running = self._running.get((group, name))
                 if running is None or running.task is None or running.task.verdict.state is MonitorState.WAITING:
@@ -158,7 +160,10 @@ class MonitorManager:
         return ""
 
     def is_ok(self, group: str, name: str) -> bool:
-        """Return whether a monitor runs on this node and succeeds."""
+        """Return whether a monitor succeeds on this node, or is limited to other nodes."""
+        monitor = self._deps.cache.monitors(group).get(name)
+        if monitor is not None and not covers_node(monitor.spec, self._deps.node):
+            return True
         return (verdict := self._verdict_of(group, name)) is not None and verdict.state is MonitorState.OK
 
     def _verdict_of(self, group: str, name: str) -> Verdict | None:
@@ -226,6 +231,8 @@ class MonitorManager:
         if stored is None or stored.metadata.HasField("deleting"):
             return None
         if all(candidate.name != self._deps.node for candidate in stored.spec.nodes):
+            return None
+        if not covers_node(monitor.spec, self._deps.node):
             return None
         placement = monitor.spec.on
         if placement == mpb.MonitorSpec.Standby and stored.status.assignment.node == self._deps.node:

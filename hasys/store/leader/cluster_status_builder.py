@@ -13,7 +13,7 @@ from hasys.api.schema import differences, group_backups, proofs, protobuf_time_c
 from hasys.api.schema.adoption_view import summarize_adoption
 from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
-from hasys.api.schema.monitor_validation import monitor_type
+from hasys.api.schema.monitor_validation import covers_node, monitor_type, monitored_nodes
 from hasys.api.schema.node_fencing import explain_missing_fencing
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
@@ -571,8 +571,17 @@ def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[ap
     for node, result in sorted(monitor.status.nodes.items()):
         if result.state == "Idle" or (result.epoch and (node, result.epoch) != (assignment.node, assignment.epoch)):
             continue  # not running, or the result is from another epoch
+        if not covers_node(spec, node):
+            continue
         views.append(api.MonitorView(node=node, state=result.state, message=result.message, codes=result.codes))
         views[-1].MergeFrom(common)
+    if (
+        not views
+        and spec.nodes
+        and assignment.node
+        and not monitored_nodes(spec, [*spec.nodes, assignment.node], assignment.node)
+    ):
+        return []  # None of its nodes has the role in which it runs, so no result is due.
     if not views:
         message = (
             msg("group_status.monitor_not_running", "not running on any node yet")

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, copy_object, metadata, ref_of, unwrap_resource
+from hasys.api.schema.monitor_validation import monitored_nodes
 from hasys.api.schema.postgresql_replication import keep_replication_settings
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import msg
@@ -183,7 +184,7 @@ async def check_changed_monitors(cluster: Client, objects: Iterable[pb.Object], 
         fill_defaults(desired)
         is_unchanged = ref in stored.members and stored.members[ref].monitor.spec == desired.monitor.spec
         is_target_new = obj.monitor.spec.restart.resource not in ("", *(member.name for member in stored.members))
-        if is_unchanged or is_target_new or obj.monitor.spec.on == obj.monitor.spec.Standby:
+        if is_unchanged or is_target_new or not monitored_nodes(obj.monitor.spec, [stored.active], stored.active):
             continue
         response = await cluster.try_monitor(stored.active, ref.group, ref.name, desired.monitor.spec)
         if response.trouble:

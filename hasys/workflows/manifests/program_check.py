@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.kinds import RESOURCES, ref_of, unwrap
+from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.render import manifest_of
 from hasys.model.coded_messages import msg
 from hasys.model.protected_paths import is_within
@@ -57,10 +58,12 @@ def _list_programs(objects: Sequence[pb.Object]) -> Iterator[tuple[str, str, tup
             for obj in members
             if (kind := RESOURCES.get(ref_of(obj).kind)) is not None and kind.mount_point is not None
         ]
-        for program, candidates in (found for obj in members for found in _find_commands(manifest_of(obj)["spec"])):
+        commands = ((obj, *found) for obj in members for found in _find_commands(manifest_of(obj)["spec"]))
+        for obj, program, candidates in commands:
             # A program among the group's data appears on a node only when the group starts there.
             if not any(is_within(path, directory) for path in candidates for directory in data):
-                yield from ((node.name, program, candidates) for node in group.spec.nodes)
+                nodes = (node.name for node in group.spec.nodes if covers_node(obj.monitor.spec, node.name))
+                yield from ((node, program, candidates) for node in nodes)
 
 
 def _find_commands(spec: Mapping[str, Any]) -> Iterator[tuple[str, tuple[str, ...]]]:

@@ -1,7 +1,7 @@
 """Add a node to an existing group or remove one, together with every other reference to the node in the group.
 
-Besides ``spec.nodes``, a group names nodes in the ``firstCopy`` of its replicated resources, and in the ``nodes`` and
-``interface`` of its virtual IPs. All of them change in one atomic request.
+Besides ``spec.nodes``, a group names nodes in the ``firstCopy`` of its replicated resources, in the ``nodes`` and
+``interface`` of its virtual IPs, and in the ``nodes`` of monitors. All of them change in one atomic request.
 """
 
 from __future__ import annotations
@@ -43,6 +43,8 @@ class GroupObjects:
 
     group: pb.Group
     resources: Sequence[Resource]
+    monitors: Sequence[pb.Monitor] = ()
+    """The monitors that are limited to certain nodes."""
 
     @property
     def name(self) -> str:
@@ -56,7 +58,7 @@ class GroupObjects:
 
     def to_objects(self) -> list[pb.Object]:
         """Return copies without their status, which can be applied."""
-        objects = [wrap(self.group), *map(wrap, self.resources)]
+        objects = [wrap(self.group), *map(wrap, self.resources), *map(wrap, self.monitors)]
         for obj in objects:
             getattr(obj, str(obj.WhichOneof("kind"))).ClearField("status")
         return objects
@@ -83,9 +85,11 @@ async def list_groups_of_node(client: Client, node: str) -> list[str]:
 async def load_group(client: Client, name: str) -> GroupObjects:
     """Return a group with its resources. Raises ``NotFound``."""
     group = (await client.get("Group", name)).group
-    resources = filter(None, map(unwrap_resource, (await client.list(group=name)).objects))
+    members = (await client.list(group=name)).objects
+    resources = filter(None, map(unwrap_resource, members))
+    monitors = [obj.monitor for obj in members if obj.monitor.spec.nodes and obj.monitor.metadata.group == name]
     return GroupObjects(
-        group, [r for r in resources if r.metadata.group == name and not r.metadata.HasField("deleting")]
+        group, [r for r in resources if r.metadata.group == name and not r.metadata.HasField("deleting")], monitors
     )
 
 
@@ -108,6 +112,7 @@ async def edit_group(
                 interfaces = await query_interfaces(client, add)
             add_node(objects, add, like, interfaces or {}, priority)
         if remove:
+            reassign_monitors(objects, remove, add)
             remove_node(objects, remove)
         return objects
 
@@ -219,6 +224,27 @@ def remove_node(objects: GroupObjects, node: str) -> None:
             del vip.spec.interface.per_node[node]
     if node in node_names(objects.group):
         del objects.group.spec.nodes[node_names(objects.group).index(node)]
+
+
+def reassign_monitors(objects: GroupObjects, node: str, successor: str) -> None:
+    """Replace ``node`` in the monitors that list it, or remove it if ``successor`` is empty.
+
+    Raises :class:`Refused` if a monitor would have no node left, because an empty list would mean all nodes.
+    """
+    for monitor in objects.monitors:
+        names = dict.fromkeys(filter(None, (successor if name == node else name for name in monitor.spec.nodes)))
+        if not names:
+            raise Refused(
+                msg(
+                    "group_nodes.monitor_only_on_node",
+                    "monitor {name} checks only {node}; delete it first with "
+                    "'hasys config delete monitor {name} --group {group}'",
+                    node=node,
+                    name=monitor.metadata.name,
+                    group=objects.name,
+                )
+            )
+        monitor.spec.nodes[:] = list(names)
 
 
 def check_can_lose_node(objects: GroupObjects, node: str) -> None:

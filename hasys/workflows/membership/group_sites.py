@@ -9,6 +9,7 @@ from ipaddress import ip_interface
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Resource, resource_kind, wrap
+from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -118,6 +119,8 @@ def check_monitors(monitors: Iterable[pb.Monitor], node: str, lacking: Sequence[
     """Refuse a monitor that would restart or stop the group at the site, because it checks a ``lacking`` address."""
     for monitor in monitors:
         spec = monitor.spec
+        if not covers_node(spec, node):
+            continue
         if spec.action != spec.Alert and not spec.at_virtual_ip and any(_uses(monitor, item) for item in lacking):
             raise Refused(
                 msg(

@@ -24,6 +24,7 @@ from hasys.workflows.membership.group_nodes import (
     list_groups_of_node,
     load_group,
     node_names,
+    reassign_monitors,
 )
 from hasys.workflows.operations import OperationFailed, report_job_wait, run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback, ignore_progress
@@ -248,7 +249,9 @@ async def remove_from_groups(client: Client, name: str, on_progress: ProgressCal
     """
     groups = await list_groups_of_node(client, name)
     for group in groups:  # Refuse before any group has changed.
-        check_can_lose_node(await load_group(client, group), name)
+        objects = await load_group(client, group)
+        check_can_lose_node(objects, name)
+        reassign_monitors(objects, name, successor)
     if groups and not successor:
         await _check_data_suits_remaining_members(client, name)
     for group in groups:

@@ -311,3 +311,11 @@ def test_c11_hasys_monitors_its_own_processes(harness: MonitorHarness) -> None:
     finally:
         machine.thaw(frozen)
     harness.wait_state("own", "Ok", node="n2")
+
+
+@pytest.mark.deep
+def test_monitor_of_one_node_moves_the_group_and_leaves_the_other_node_alone(harness: MonitorHarness) -> None:
+    harness.add_monitor("only-n1", process={"names": ["absent"]}, on="All", action="Failover", nodes=["n1"])
+    harness.wait_state("only-n1", "Failed", node="n1")
+    harness.cluster.wait_running(GROUP, active="n2")
+    assert [monitor["node"] for monitor in harness.cluster.group(GROUP)["monitors"]] == ["n1"]

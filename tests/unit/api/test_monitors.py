@@ -8,11 +8,12 @@ from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema import monitor_validation
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report_mutations
-from hasys.conversion.placement_input import group_of
+from hasys.conversion.placement_input import group_of, monitor_failures_of
+from hasys.conversion.preconditions import unmet_preconditions
 from hasys.model.errors import Refused
 from hasys.model.monitor_failures import MonitorAction
 from hasys.store.commit_and_node_metrics_cache import MAX_AGE_SECONDS, StoreMetrics
@@ -327,3 +328,22 @@ def test_monitor_type_is_derived_from_spec() -> None:
     assert monitor_validation.monitor_type(spec) == "virtualIP"
     assert monitor_validation.monitor_type(mpb.MonitorSpec()) == ""
     assert len(monitor_validation.MONITOR_TYPES) == 19
+
+
+def test_monitor_can_be_limited_to_existing_nodes(log: CommandLog) -> None:
+    assert faults("{cpu: {limit: 9}, nodes: [n2]}", log) == []
+    assert faults("{cpu: {limit: 9}, nodes: [n2, n9]}", log) == [
+        "f:4: spec.nodes[1]: " + english("validation.monitor_node", node="'n9'", names="n1, n2")
+    ]
+    assert faults("{tcp: {port: 80}, proof: {}, nodes: [n2]}", log) == [
+        "f:4: spec.nodes: " + english("validation.proof_nodes")
+    ]
+
+
+def test_limited_monitor_keeps_the_group_only_from_its_own_nodes() -> None:
+    text = f"{GROUP_WITH_PRECONDITION}---\n{MONITOR_HEADER}spec: {{cpu: {{limit: 9}}, on: All, nodes: [n2]}}"
+    web, limited = load([("f", text)]).objects
+    for node in ("n1", "n2"):
+        limited.monitor.status.nodes[node].CopyFrom(mpb.MonitorResult(state="Failed", action="Failover"))
+    assert list(unmet_preconditions(web.group, {ref_of(limited): limited})) == ["n2"]
+    assert [failure.node for failure in monitor_failures_of(limited)] == ["n2"]

@@ -260,3 +260,14 @@ async def test_node_is_not_offered_the_group_until_a_tracking_monitor_has_a_resu
         await harness.reconcile(serving_epoch=0)
         assert harness.manager.has_failed_monitor("web") is False
         assert [list(r.metrics.unable) for r in harness.agent.store.reports if r.metrics is not None] == [["web"], []]
+
+
+@pytest.mark.parametrize("node", [NODE, "other"])
+async def test_monitor_of_another_node_neither_runs_nor_holds_this_node_back(tmp_path: Path, node: str) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor(on=mpb.MonitorSpec.All, action=mpb.MonitorSpec.Failover, nodes=[node]))
+        await harness.reconcile(serving_epoch=3)
+        is_listed = node == NODE
+        assert harness.reported_results() == (["Waiting@0", "Failed@0"] if is_listed else [])
+        assert harness.manager.has_failed_monitor("web") is is_listed
+        assert harness.manager.is_ok("web", "m") is not is_listed

@@ -18,6 +18,7 @@ from hasys.workflows.membership.group_nodes import (
     add_node,
     check_can_lose_node,
     parse_interfaces,
+    reassign_monitors,
     remove_node,
 )
 from hasys.workflows.membership.group_sites import SiteNode, check_monitors, with_site
@@ -204,3 +205,12 @@ def test_monitor_that_would_restart_the_group_at_the_new_site_is_refused() -> No
         check_monitors([monitor], "dr1", ["192.0.2.100/24"])
     monitor.spec.at_virtual_ip = True
     check_monitors([monitor], "dr1", ["192.0.2.100/24"])
+
+
+def test_monitor_follows_the_successor_and_never_widens_to_all_nodes() -> None:
+    objects = replace(shop(), monitors=[pb.Monitor(spec={"nodes": ["n1", "n2"]})])
+    reassign_monitors(objects, "n1", "n4")
+    reassign_monitors(objects, "n2", "")
+    assert objects.to_objects()[-1].monitor.spec.nodes == ["n4"]
+    with pytest.raises(Refused, match=pattern("group_nodes.monitor_only_on_node", node="n4")):
+        reassign_monitors(objects, "n4", "")

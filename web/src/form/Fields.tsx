@@ -62,7 +62,7 @@ function isRarelyUsed(kind: string, { name }: Field): boolean {
   return (
     RARELY_USED.has(name) ||
     (name === 'restart' && kind !== 'Monitor') ||
-    (name === 'nodes' && kind !== 'Group')
+    (name === 'nodes' && kind !== 'Group' && kind !== 'Monitor')
   )
 }
 

@@ -48,6 +48,7 @@ function listPrograms(items: readonly Manifest[]): ProgramUse[] {
               !candidates.some((path) => data.some((directory) => path.startsWith(`${directory}/`))),
           )
           .flatMap((use) => nodes.map(({ name }) => ({ ...use, node: name })))
+          .filter(({ manifest: { spec }, node }) => !spec.nodes?.length || spec.nodes.includes(node))
       )
     })
 }

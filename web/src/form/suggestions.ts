@@ -70,7 +70,7 @@ function createSuggestionSource(
     if (edited?.kind === 'Fencing' && path === 'spec.nodes')
       return members.filter((name) => name !== edited.metadata.name)
     if (path === 'spec.agent' || path === 'spec.levels[].devices[].agent') return FENCE_AGENTS
-    if (path === 'spec.firstCopy') return members
+    if (path === 'spec.firstCopy' || path === 'spec.nodes') return members
     if (path === 'spec.failover.gates') return getNames((item) => item.kind === 'Monitor')
     if (path === 'spec.restart.resource') return getNames(isStep)
     if (path === 'spec.virtualIP.resources') return getNames((item) => item.kind === 'VirtualIP')

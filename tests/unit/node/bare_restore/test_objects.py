@@ -56,6 +56,14 @@ def test_nothing_names_an_old_node_or_interface(old: Layout) -> None:
     assert (len(result.warnings), result.obstacles) == (2, [])
 
 
+@pytest.mark.parametrize(("before", "after"), [(["a", "n1"], [["a"]]), (["n1"], [])])
+def test_monitor_keeps_only_the_nodes_that_exist_again(old: Layout, before: list[str], after: list[list[str]]) -> None:
+    spec = specs_of(old)["link"]
+    spec.nodes[:], spec.network.interfaces[:] = before, ["ens3"]
+    objects = adapt(old, servers("192.0.2"), remote=["dr1"]).objects
+    assert [obj.monitor.spec.nodes for obj in objects.values() if obj.HasField("monitor")] == after
+
+
 def test_servers_at_the_other_site_get_its_address(old: Layout) -> None:
     result = adapt(old, servers("198.51.100"), remote=["dr1"])
     assert ([ref.name for ref in list_addresses(result.objects)], result.obstacles) == (["far"], [])

@@ -81,7 +81,11 @@ export function MonitorSettings({ formProps, active }: MonitorSettingsProps) {
                       cluster={draft.cluster}
                       group={draft.group}
                       name={monitor.metadata.name}
-                      nodes={getMonitorNodes(monitor.spec.on, nodes, active)}
+                      nodes={
+                        monitor.spec.nodes?.length
+                          ? monitor.spec.nodes
+                          : getMonitorNodes(monitor.spec.on, nodes, active)
+                      }
                       manifest={monitor}
                     />
                   </div>
