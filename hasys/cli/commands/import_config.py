@@ -289,6 +289,8 @@ def _print_manifest(result: ImportResult, source: str) -> None:
                 message=to_comment_text(translate(line, err=True)),
             )
         )
+    for line in result.advice:
+        warn(to_comment_text(line))
     for fault in check_offline(manifests.objects).faults:
         warn(
             msg("cli_import.needs_correction", "correct before applying: {fault}", fault=manifests.format_fault(fault))

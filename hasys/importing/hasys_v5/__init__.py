@@ -6,12 +6,14 @@ The file holds settings as shell variables. HA_SYS configures virtual addresses 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+import shlex
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
 from hasys.api.schema import string_formats
 from hasys.importing import shell_variables
+from hasys.importing.hasys_v5.fixed_scripts import FixedScript, Role
 from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
 from hasys.importing.shell_variables import Assignment
 from hasys.model.coded_messages import msg
@@ -32,35 +34,32 @@ GATE_MONITOR_NAME, DEFAULT_GATE_INTERVAL = "failover-condition", "5s"
 UNMOUNT_TIMEOUT_VARIABLE = "SHARED_DISK_MANAGEMENT_WAIT_TIME"
 MIN_INTERVAL_SECONDS = 0.2
 """The shortest interval that a monitor can have."""
-_LOG_EXAMPLE = "log: {size: 10MiB, keep: 3}"
-_COMMON_START_EXAMPLE = "commonStart: {command: [...], wait: 60s}"
-_COMMON_STOP_EXAMPLE = "commonStop: {command: [...]}"
-_HINTS_BY_PREFIX = {
-    "HB_GATEWAYIP": msg(
-        "import_v5.gateway_hint",
-        "default gateways are monitored automatically; use a 'ping' Monitor for any other gateway",
-    ),
-    "HB_SCK": msg("import_v5.port_hint", "hasys uses its own ports, 7411 to 7413; see 'hasys doctor'"),
-    "HM_SCK": msg("import_v5.port_hint", "hasys uses its own ports, 7411 to 7413; see 'hasys doctor'"),
+_MAX_LOG_MEBIBYTES = 100
+_PORT_HINT = msg("import_v5.port_hint", "hasys uses its own ports, 7411 to 7413; see 'hasys doctor'")
+_UNNEEDED_BY_PREFIX = {
+    "HB_SCK": _PORT_HINT,
+    "HM_SCK": _PORT_HINT,
+    "HB_WEB_SMSP_": msg("import_v5.sms_hint", "the web manager sends SMS itself; add a contact there"),
     "HB_WEB_": msg(
         "import_v5.manager_hint", "no manager address is needed: 'hasys status' and 'hasys events' can query any node"
     ),
-    "HB_LOG_": msg(
-        "import_v5.log_hint",
-        "set it in node.yaml: {example}; events are always kept",
-        example=_LOG_EXAMPLE,
+    "HB_LOG_MANAGEMENT": msg("import_v5.events_kept", "hasys always keeps events and logs"),
+}
+"""Why hasys needs no such setting, by prefix of the variable name."""
+_HINTS_BY_PREFIX = {
+    "HB_LOG_SIZE": msg(
+        "import_v5.log_size_range", "expected a number of megabytes from 1 to {maximum}", maximum=_MAX_LOG_MEBIBYTES
     ),
-    "HA_APP_COMSRT": msg("import_v5.node_yaml_hint", "set it in node.yaml: {example}", example=_COMMON_START_EXAMPLE),
-    "HA_APP_COMSHT": msg("import_v5.node_yaml_hint", "set it in node.yaml: {example}", example=_COMMON_STOP_EXAMPLE),
-    "HA_APP_FCONDITION": msg(
-        "import_v5.precondition_hint",
-        "define a Monitor for the script and list it in spec.failover.preconditions of the group",
+    "HA_APP_": msg(
+        "import_v5.script_required", "applies to a script that was not converted; import the directory that has it"
     ),
-    "DSYNC_": msg(
-        "import_v5.drbd_hint", "this is a DRBD setting; keep it in drbd.conf, where a ReplicatedVolume uses it"
+    "DSYNC_RECONNECT_": msg(
+        "import_v5.reconnect_hint",
+        "DRBD itself reconnects after an outage, without a limit; if it has given up (StandAlone), run "
+        "'hasys data volume connect NAME'",
     ),
 }
-"""The hasys equivalent of settings that are not translated, by prefix of the variable name."""
+"""What to do about settings that are not translated, by prefix of the variable name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,9 +73,11 @@ class ImportOptions:
     mount_point: str = ""
 
 
-def translate(text: str, options: ImportOptions) -> ImportResult:
+def translate(text: str, options: ImportOptions, scripts: Sequence[FixedScript] = ()) -> ImportResult:
     """Translate the settings into manifests. Unrecognized input never raises; it is reported as not translated."""
-    result = ImportResult()
+    result, by_role = ImportResult(), {script.role: script for script in scripts}
+    for script in (script for script in scripts if not script.has_work):
+        result.record_unneeded(script.path, msg("import_v5.empty_script", "runs nothing apart from HA_SYS itself"))
     assignments, unparsed = shell_variables.parse_assignments(text)
     for line in unparsed:
         result.record_untranslated(line, msg("import_v5.not_an_assignment", "not a variable assignment"))
@@ -100,19 +101,27 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
             )
         else:
             settings[setting.name] = setting
-    gate = _translate_precondition(result, settings)
+    gate = _translate_precondition(result, settings, by_role.get(Role.CONDITION))
     policy = {"failover": {"gates": [GATE_MONITOR_NAME]}} if gate else {}
     result.add_object("Group", options.group, {"nodes": parse_nodes(options.nodes), **policy})
     if gate:
         result.add_object("Monitor", GATE_MONITOR_NAME, gate, options.group)
     _translate_disk(result, settings, options)
     _translate_heartbeat(result, settings, options)
+    _translate_gateway(result, settings, options)
+    if values := _pop_log_size(settings) | _translate_common_scripts(result, settings, by_role):
+        for node in parse_nodes(options.nodes):
+            result.add_settings(str(node["name"]), values)
     _report_init_command(result, settings, options)
     for name, setting in settings.items():
-        hint = hint_for(name) or msg(
-            "import_v5.no_equivalent", "no equivalent setting; 'hasys config get -o yaml' shows the available settings"
+        reason = _find_by_prefix(_UNNEEDED_BY_PREFIX, name)
+        hint = (
+            reason
+            or _find_by_prefix(_HINTS_BY_PREFIX, name)
+            or msg("import_v5.no_equivalent", "no equivalent setting; 'hasys config show' lists the available settings")
         )
-        result.record_untranslated(
+        record = result.record_unneeded if reason else result.record_untranslated
+        record(
             msg(
                 "importer.variable_at_line",
                 "line {line}: {name}={value}",
@@ -129,9 +138,8 @@ def _printable_value(setting: Assignment) -> str:
     return "..." if _SECRET_NAME.search(setting.name) else setting.value
 
 
-def hint_for(name: str) -> str:
-    """Return the equivalent in hasys of a variable or a script of HA_SYS that is not translated, or ""."""
-    return next((hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)), "")
+def _find_by_prefix(texts: Mapping[str, str], name: str) -> str:
+    return next((text for prefix, text in texts.items() if name.startswith(prefix)), "")
 
 
 def is_settings_file(text: str) -> bool:
@@ -160,7 +168,52 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
         )
 
 
-def _translate_precondition(result: ImportResult, settings: dict[str, Assignment]) -> dict[str, object]:
+def _translate_gateway(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
+    if (address := _pop_address(result, settings, "HB_GATEWAYIP")) != "ADDRESS":
+        result.add_object(
+            "Monitor", "gateway", {"ping": {"addresses": [address]}, "on": "All", "action": "Alert"}, options.group
+        )
+        result.record_behavior_difference(
+            msg(
+                "import_v5.gateway_monitor",
+                "the monitor of HB_GATEWAYIP only alerts, because a group already leaves a node that alone has lost "
+                "its default gateway",
+            )
+        )
+
+
+def _pop_log_size(settings: dict[str, Assignment]) -> dict[str, str]:
+    size = settings.get("HB_LOG_SIZE")
+    if size is None or not re.fullmatch(r"[0-9]{1,3}", size.value) or not 1 <= int(size.value) <= _MAX_LOG_MEBIBYTES:
+        return {}
+    del settings[size.name]
+    return {"log.size": f"{int(size.value)}MiB"}
+
+
+def _translate_common_scripts(
+    result: ImportResult, settings: dict[str, Assignment], scripts: Mapping[Role, FixedScript]
+) -> dict[str, str]:
+    """Return the settings of a node that run the common start and stop scripts."""
+    values = {}
+    if (start := scripts.get(Role.COMMON_START)) and start.has_work:
+        # The script was not written to report its result, so its exit status must not keep the groups away.
+        values |= {"commonStart.command": shlex.join(start.command), "commonStart.onFailure": "Continue"}
+        if wait := _pop_duration(result, settings, "HA_APP_COMSRT_WT"):
+            values["commonStart.wait"] = wait
+        start.report_product_calls(result)
+    if (stop := scripts.get(Role.COMMON_STOP)) and stop.has_work:
+        values["commonStop.command"] = shlex.join(stop.command)
+        note = msg(
+            "import_v5.common_stop_runs", "unlike HA_SYS, hasys runs {path} whenever the node stops", path=stop.path
+        )
+        result.record_behavior_difference(note)
+        stop.report_product_calls(result)
+    return values
+
+
+def _translate_precondition(
+    result: ImportResult, settings: dict[str, Assignment], script: FixedScript | None
+) -> dict[str, object]:
     """Return the spec of a monitor whose script gates a failover, or an empty dict if there is none.
 
     HA_SYS records only whether there is such a script (Y or N). The script has a fixed name that is not in this file.
@@ -179,12 +232,19 @@ def _translate_precondition(result: ImportResult, settings: dict[str, Assignment
         )
         period = None
     if condition is None or condition.value.lower() in _DISABLED_VALUES:
+        reason = msg("import_v5.condition_disabled", "no failover condition is enabled")
         if period is not None:
-            result.record_untranslated(
-                "FCONDITION_WTIME", msg("import_v5.condition_disabled", "no failover condition is enabled")
-            )
+            result.record_untranslated("FCONDITION_WTIME", reason)
+        if script is not None and script.has_work:
+            result.record_untranslated(script.path, reason)
         return {}
-    if not condition.value.startswith("/"):
+    if condition.value.startswith("/"):
+        command = condition.value.split()
+    elif script is not None:
+        if not script.has_work:
+            return {}
+        command = list(script.command)
+    else:
         example = f"script: {{command: [PATH]}}, on: Standby, interval: {period or DEFAULT_GATE_INTERVAL}, failures: 1"
         result.record_untranslated(
             msg(
@@ -196,23 +256,26 @@ def _translate_precondition(result: ImportResult, settings: dict[str, Assignment
             ),
             msg(
                 "import_v5.condition_script_required",
+                "import the directory that has HA_APP_FCONDITION, or "
                 "define a Monitor for your condition script and list it in spec.failover.preconditions of the group:"
                 " {example}; exit status 0 allows the failover",
                 example=example,
             ),
         )
         return {}
+    if script is not None and script.has_work:
+        script.report_product_calls(result)
     interval = period or DEFAULT_GATE_INTERVAL
     result.record_behavior_difference(
         msg(
             "import_v5.condition_runs_periodically",
             "{command} runs every {interval} on each node that does not run the group, not at failover time; "
             "it must exit with status 0 to allow the group on that node",
-            command=condition.value,
+            command=shlex.join(command),
             interval=interval,
         )
     )
-    return {"script": {"command": condition.value.split()}, "on": "Standby", "interval": interval, "failures": 1}
+    return {"script": {"command": command}, "on": "Standby", "interval": interval, "failures": 1}
 
 
 def _report_init_command(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
@@ -303,17 +366,19 @@ def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], 
         seconds=detection_time,
         profile=profile,
     )
+    values: dict[str, object] = {}
+    detection = Detection(float(interval.value), int(float(misses.value)))
+    with suppress(InvalidTiming):  # The profile alone is then the closest setting.
+        detection.derive_timing(PROFILES[profile])
+        values = {"interval": format_seconds(detection.interval), "misses": detection.misses}
     if options.cluster:
-        spec: dict[str, object] = {"profile": profile}
-        detection = Detection(float(interval.value), int(float(misses.value)))
-        with suppress(InvalidTiming):  # The profile alone is then the closest setting.
-            detection.derive_timing(PROFILES[profile])
-            spec["detection"] = {"interval": format_seconds(detection.interval), "misses": detection.misses}
-        result.add_object("Cluster", options.cluster, spec)
+        result.add_object("Cluster", options.cluster, {"profile": profile, **({"detection": values} if values else {})})
     else:
-        result.record_untranslated(
-            summary, msg("import_v5.cluster_required", "specify the cluster with --cluster to change its profile")
+        result.add_settings(
+            "cluster", {"profile": profile, **{f"detection.{key}": item for key, item in values.items()}}
         )
+    if not values:
+        result.record_behavior_difference(summary)
 
 
 def _find_unique_numeric_setting(settings: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,6 +16,7 @@ from hasys.api.schema.manifest import InvalidManifest, load
 from hasys.api.schema.offline_validation import check_offline
 from hasys.importing import hasys_v5, shell_variables
 from hasys.importing.hasys_v5 import storage_and_addresses as system
+from hasys.importing.hasys_v5.fixed_scripts import FixedScript, Role
 from hasys.importing.result import ImportResult, to_dns_label
 from hasys.importing.script_resources import add_application, add_units, after_field
 from hasys.importing.shell_scripts import ShellCommand, find_equivalent_units, parse_commands
@@ -87,11 +88,12 @@ class _Installation:
     def __init__(self, settings: str, files: Files, directory: str, options: hasys_v5.ImportOptions) -> None:
         self._files, self._directory = files, directory
         self._group = options.group
-        self._result = hasys_v5.translate(settings, options)
         assignments = shell_variables.parse_assignments(settings)[0]
         self._variables = {item.name: item.value for item in assignments if not item.error}
         self._validation_count = 0
-        self._reported: set[str] = set()
+        fixed = list(self._find_fixed_scripts())
+        self._result = hasys_v5.translate(settings, options, fixed)
+        self._reported = {script.path for script in fixed}
         self._translated: set[tuple[str, int]] = set()
         """The file and the line of each command that has become a resource."""
         self._drbd_devices = {
@@ -115,7 +117,7 @@ class _Installation:
                     count=_MAX_SCRIPTS,
                 )
             )
-        for script in [script for script in scripts.values() if _runs_hasys_itself(script)]:
+        for script in [script for script in scripts.values() if any(map(_runs_hasys_itself, script.commands))]:
             self._report(scripts.pop(script.path).path, _OWN_SCRIPT)
         starts = [script for script in scripts.values() if _is_start_script(script)]
         called = {
@@ -146,6 +148,29 @@ class _Installation:
         )
         return self._result
 
+    def _find_fixed_scripts(self) -> Iterator[FixedScript]:
+        for role in Role:
+            found = [
+                _Script(path, text, parse_commands(text, self._variables))
+                for path, text in self._files.items()
+                if path.rpartition("/")[2].removesuffix(".sh") == role.value
+                and text is not None
+                and not _OLD_COPY.search(path)
+            ]
+            if len(found) != 1:
+                continue
+            script = found[0]
+            calls = [command.line for command in script.commands if _runs_hasys_itself(command)]
+            # A mere test has no effect, but is the whole work of a condition.
+            has_work = any(
+                command.is_conditional
+                or not (
+                    _runs_hasys_itself(command) or _sources_settings(command) or list(command.words) == ["exit", "0"]
+                )
+                for command in script.commands
+            )
+            yield FixedScript(role, script.path, self._command(script)["command"], has_work, sorted(set(calls)))
+
     def _report(self, path: str, reason: str) -> None:
         self._reported.add(path)
         self._result.record_untranslated(path, reason)
@@ -157,14 +182,8 @@ class _Installation:
             return msg("import_v5.old_copy", "taken to be an old copy or a sample")
         if self._files[path] is None:
             return msg("import_v5.not_text", "not a readable text file of limited size")
-        if name.startswith("HA_APP_FCONDITION"):
-            return msg(
-                "import_v5.condition_script",
-                "this script signals its result through HA_SYS; make it exit with status 0 to allow a failover, and "
-                "set FAILOVER_CONDITION_MANAGEMENT to its path",
-            )
-        if hint := hasys_v5.hint_for(name) if name.startswith("HA_APP_") else "":
-            return hint
+        if name.removesuffix(".sh") in (role.value for role in Role):
+            return msg("import_v5.ambiguous_script", "several files have this name; import a copy with the one in use")
         if name.startswith("HA_") and name.endswith(".DAT"):
             return msg("import_v5.command_file", "'hasys command-files' executes such files")
         return _OWN_SCRIPT if _OWN_NAME.match(name) else ""
@@ -370,11 +389,8 @@ def _sources_settings(command: ShellCommand) -> bool:
     return command.program in (".", "source") and command.words[-1].endswith(SETTINGS_FILE)
 
 
-def _runs_hasys_itself(script: _Script) -> bool:
-    """Return whether the script runs a program of HA_SYS, which must not start again under hasys."""
-    return any(
-        _OWN_NAME.match(word.rpartition("/")[2])
-        for command in script.commands
-        if command.has_effect and not _sources_settings(command)
-        for word in command.words[: 3 if command.program in ("nohup", "sh", "bash", "systemctl", "service") else 1]
-    )
+def _runs_hasys_itself(command: ShellCommand) -> bool:
+    """Return whether the command runs a program of HA_SYS, which must not start again under hasys."""
+    words = command.words[: 3 if command.program in ("nohup", "sh", "bash", "systemctl", "service") else 1]
+    is_own = any(_OWN_NAME.match(word.rpartition("/")[2]) for word in words)
+    return is_own and command.has_effect and not _sources_settings(command)

@@ -57,7 +57,7 @@ class Manifests:
         if imported.objects:
             text = dump_yaml({"kind": "List", "items": imported.objects})
             response.manifest.CopyFrom(await asyncio.to_thread(_parse_manifest, text))
-        set_prose(response, left=imported.skipped, notes=imported.notes)
+        set_prose(response, left=imported.skipped, notes=[*imported.advice, *imported.notes, *imported.unneeded])
         return response
 
 

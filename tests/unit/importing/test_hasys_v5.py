@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from hasys.importing import hasys_v5, shell_variables
 from hasys.importing.hasys_v5 import ImportOptions
 from hasys.importing.result import ImportResult
+from hasys.model.terms import standard_manifest
 from tests.support.cli.import_results import specs, validation_errors
 from tests.support.messages import english, has_message, pattern
 
@@ -50,7 +51,7 @@ def test_v5_variables_become_disk_precondition_and_profile() -> None:
     assert result.skipped == [
         "line 10: if [ -f x ]; then: " + english("import_v5.not_an_assignment"),
         "line 9: HOST: " + english("import_v5.needs_shell"),
-        "line 8: DSYNC_RECONNECT_COUNT=5: " + english("import_v5.drbd_hint"),
+        "line 8: DSYNC_RECONNECT_COUNT=5: " + english("import_v5.reconnect_hint"),
     ]
 
 
@@ -88,13 +89,10 @@ def test_a15_untranslatable_condition_or_interval_is_skipped_with_advice(text: s
     assert validation_errors(result) == []
 
 
-def test_settings_are_skipped_with_advice_when_disk_or_cluster_is_not_given() -> None:
-    skipped = hasys_v5.translate(V5_SETTINGS, ImportOptions("db", ["n1"])).skipped
-    assert any(has_message(line, "import_v5.disk_required", timeout="30s") for line in skipped)
-    assert any(
-        "HB_INTERVAL=1 x HB_FAIL_COUNT=3 is 3 s: profile default: " + english("import_v5.cluster_required") in line
-        for line in skipped
-    )
+def test_settings_become_advice_and_a_command_when_disk_or_cluster_is_not_given() -> None:
+    result = hasys_v5.translate(V5_SETTINGS, ImportOptions("db", ["n1"]))
+    assert any(has_message(line, "import_v5.disk_required", timeout="30s") for line in result.skipped)
+    assert result.commands == ["hasys config set cluster profile=default detection.interval=1s detection.misses=3"]
 
 
 def test_setting_that_could_be_interval_or_failure_count_is_skipped() -> None:
@@ -188,6 +186,6 @@ values = st.one_of(st.text(max_size=20), st.integers(-5, 10_000).map(str), st.sa
 def test_every_v5_setting_is_translated_or_reported(pairs: list[tuple[str, str]], rest: str) -> None:
     text = "\n".join(f"{name}={value}" for name, value in pairs) + "\n" + rest
     result = hasys_v5.translate(text, ImportOptions("g", ["n1"], "demo", "/dev/x", "/srv/x"))
-    assert list(yaml.safe_load_all(result.render_manifest(text))) == result.objects
+    assert list(yaml.safe_load_all(result.render_manifest(text))) == standard_manifest(result.objects)
     assignments, other = shell_variables.parse_assignments(text)
     assert len(result.skipped) >= len(other) + sum(1 for assignment in assignments if assignment.error)

@@ -49,7 +49,7 @@ def test_addresses_are_found_beside_a_failover_condition() -> None:
 def test_every_file_is_mentioned() -> None:
     files = {**HA_SYS_INSTALLATION, "bin/daemon": None, "README": "text", "HA_APP_COMSRT.sh": "#!/bin/sh\n"}
     result = translate({**files})
-    report = "\n".join([*result.skipped, *result.notes])
+    report = "\n".join([*result.skipped, *result.notes, *result.unneeded])
     assert [path for path in files if path not in report] == ["hasys_variable_opt.sh"]
 
 
@@ -60,7 +60,7 @@ def test_every_file_is_mentioned() -> None:
         ("start_all.sh", "nohup /opt/ha/bin/hb_daemon &", "import_v5.own_file"),
         ("start.sh.bak", "/opt/x", "import_v5.old_copy"),
         ("start_20240101.sh", "/opt/x", "import_v5.old_copy"),
-        ("HA_APP_FCONDITION.sh", "true", "import_v5.condition_script"),
+        ("HA_APP_FCONDITION.sh", "/opt/x", "import_v5.condition_disabled"),
         ("backup.sh", "mount /dev/sdc1 /backup", "import_v5.unrecognized_file"),
         ("restart.sh", "/opt/x", "import_v5.unrecognized_file"),
         ("cleanup.sh", "kill $(pidof erpd)", "import_v5.unrecognized_file"),
@@ -95,3 +95,53 @@ def test_script_that_another_one_calls_is_not_started_twice() -> None:
 def test_directory_with_the_files_of_two_servers_is_refused() -> None:
     with pytest.raises(Refused, match=pattern("import_v5.no_installation")):
         translate_installation({f"{server}/hasys_variable_opt.sh": "" for server in "ab"}, "/opt", OPTIONS)
+
+
+DOCUMENTED_VARIABLES = {
+    "HB_GRPN": "GROUP-Linux", "HB_SYSN": "n1", "HB_TCPG": "192.0.2.1", "HB_TCPG1": "192.0.2.2",
+    "HB_TCPH": "198.51.100.1", "HB_TCPH1": "198.51.100.2", "HB_GATEWAYIP": "192.0.2.254", "HB_SCKH": 29954,
+    "HB_SCKG": 29955, "HM_SCKS": 29956, "HM_SCKR": 29957, "HB_WEB_REPT_PORT": 49990, "HB_WEB_SMSP_PORT": 49991,
+    "HB_WEB_SERVER_USE": "Y", "HB_WEB_SERVER_IP": "192.0.2.9", "HB_WEB_SERVER_REMOTE": "Y", "HB_LOG_MANAGEMENT": "N",
+    "HB_LOG_SIZE": 10, "SHARED_DISK_MANAGEMENT_WAIT_TIME": 60, "FAILOVER_CONDITION_MANAGEMENT": "Y",
+    "FCONDITION_WTIME": 60, "DSYNC_RECONNECT_RCNT": 6, "DSYNC_RECONNECT_WTIME": 30, "HA_APP_COMSRT_WT": 60,
+}  # fmt: skip
+DOCUMENTED_FILES: dict[str, str | None] = {
+    "hasys_variable_opt.sh": "".join(f"export {name}={value}\n" for name, value in DOCUMENTED_VARIABLES.items()),
+    "bin/HA_APP_COMSRT": "/opt/agent/start\n/opt/ha/bin/hb_report\n",
+    "bin/HA_APP_COMSHT.sh": "#!/bin/sh\n/opt/agent/stop\n",
+    "bin/HA_APP_FCONDITION": "#!/bin/sh\nif [ -f /run/ready ]; then\n  /opt/ha/bin/ha_signal\nfi\n",
+    "disk_up.sh": "mount -t xfs /dev/disk/by-id/wwn-1 /erp\n",
+}
+
+
+def test_documented_variables_and_fixed_scripts_are_converted() -> None:
+    result = translate(DOCUMENTED_FILES)
+    imported = specs(result)
+    assert imported["Group/erp"]["failover"] == {"gates": ["failover-condition"]}
+    assert imported["Monitor/failover-condition"]["script"] == {"command": ["/opt/ha/bin/HA_APP_FCONDITION"]}
+    assert imported["Monitor/failover-condition"]["interval"] == imported["SharedDisk/erp"]["unmountTimeout"] == "60s"
+    assert imported["Monitor/gateway"]["ping"] == {"addresses": ["192.0.2.254"]}
+    assert result.commands == [
+        f"hasys config set {node} log.size=10MiB commonStart.command='/bin/sh /opt/ha/bin/HA_APP_COMSRT' "
+        "commonStart.onFailure=Continue commonStart.wait=60s commonStop.command=/opt/ha/bin/HA_APP_COMSHT.sh"
+        for node in ("n1", "n2")
+    ]
+    assert f"#   {result.commands[0]}\n" in result.render_manifest("x")
+    assert len(result.unneeded) == 10
+    assert [line.split(": ")[0] for line in result.skipped] == [
+        "bin/HA_APP_FCONDITION:3", "bin/HA_APP_COMSRT:2", "line 1, 2, 3, 4, 5, 6", "line 22", "line 23",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"bin/HA_APP_FCONDITION": "# Add your condition.\n/opt/ha/bin/ha_signal\nexit 0\n"},
+        {"n2/HA_APP_FCONDITION": "/x"},
+    ],
+    ids=["only the signal", "ambiguous"],
+)
+def test_unusable_condition_script_is_reported_and_blocks_no_failover(files: dict[str, str | None]) -> None:
+    result = translate(DOCUMENTED_FILES | files)
+    assert "failover" not in specs(result)["Group/erp"]
+    assert "bin/HA_APP_FCONDITION: " in result.render_manifest("x")
