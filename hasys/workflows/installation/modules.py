@@ -160,6 +160,8 @@ async def plan_install(
     checked = nodes[:1] if is_provisional else nodes
     await check_server_requirements(cluster, checked, requirements, READY_TIMEOUT_SECONDS)
     stored = await upgrade.fetch_stored_group(cluster, group) if is_upgrade else None
+    if stored is not None:
+        upgrade.check_same_storage(stored, values)
     warnings = await _check_service(cluster, definition, group, checked, values, addresses, stored)
     steps = [
         templates.render_command(definition, step.run, {**values, "group": group})

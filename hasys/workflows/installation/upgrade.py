@@ -35,6 +35,8 @@ directories whose exclusions were changed.
 """
 WRITE_MODE_KEY = "write-mode"
 """The parameter of the library's ``parts/storage`` that selects the write mode of the directory ``GROUP-data``."""
+_STORAGE_TYPES = frozenset({"copies", "directory", "disk", "volume"})
+"""The values of the parameter ``data`` in the library's modules."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,20 @@ async def fetch_stored_group(cluster: Client, name: str) -> StoredGroup:
     objects = [obj for kind in MEMBER_KINDS for obj in (await cluster.list(kind, name)).objects]
     members = {ref_of(obj): obj for obj in objects if not metadata(obj).HasField("deleting")}
     return StoredGroup(group, {ref: obj for ref, obj in members.items() if ref.group == name})
+
+
+def check_same_storage(stored: StoredGroup, values: Mapping[str, str]) -> None:
+    """Refuse another type of storage, on which the service would start without its data."""
+    types = {stored.values.get("data"), values.get("data")}
+    if len(types) > 1 and types <= _STORAGE_TYPES:
+        raise Refused(
+            msg(
+                "module_install.storage_changed",
+                "the storage type of {group} cannot change, because its data would not move; run "
+                "'hasys unprotect {group}', then protect the service again with the new type",
+                group=stored.group.metadata.name,
+            )
+        )
 
 
 def directory_paths(objects: Iterable[pb.Object]) -> set[str]:

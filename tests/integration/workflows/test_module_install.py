@@ -312,6 +312,14 @@ def test_upgrade_deletes_only_what_the_module_created(servers: Servers, has_reco
     assert servers.objects[SERVER].systemd_unit.spec.after == ["db-data", "db-ip", "db-ip-backup"]
 
 
+def test_upgrade_refuses_another_storage_type_before_anything_changes(servers: Servers) -> None:
+    install_and_run_on(servers, "n1")
+    servers.group.spec.module.answers["data"] = "volume"
+    with pytest.raises(Refused, match=pattern("module_install.storage_changed", group="db")):
+        install(servers, {"data": "directory"}, is_upgrade=True)
+    assert servers.history == []
+
+
 def test_upgrade_keeps_later_changes_of_the_parts(servers: Servers) -> None:
     install_and_run_on(servers, "n1")
     editor = GroupEditor(layout_of(servers.objects.values()), "db")

@@ -1,5 +1,5 @@
 name: tibero
-version: "3"
+version: "4"
 title: {en: Tibero, ko: Tibero}
 about:
   en: "Based on TmaxTibero's documentation; this module is untested. The .tip file and the licence must exist on all servers."
@@ -29,12 +29,18 @@ parameters:
     title: {en: Port, ko: 포트}
   - name: data
     type: choice
-    of: [volume, disk]
+    of: [volume, disk, directory]
     default: volume
     title: {en: Storage type, ko: 스토리지 유형}
     help:
-      en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys data volume create'). disk: all servers share one disk (SAN)."
-      ko: "volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys data volume create'로 만듭니다). disk: 모든 노드가 디스크 하나를 공유합니다(SAN)."
+      en: |
+        volume: DRBD replicates a local disk between the servers (create it with 'hasys data volume create').
+        disk: all servers share one disk (SAN).
+        directory: hasys replicates the files. Only this type reaches a DR site. It is slower, and the vendor may not support its file system (FUSE).
+      ko: |
+        volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys data volume create'로 만듭니다).
+        disk: 모든 노드가 디스크 하나를 공유합니다(SAN).
+        directory: hasys가 파일을 복제합니다. DR 사이트에는 이 유형만 복제됩니다. 더 느리고, 제조사가 이 파일 시스템(FUSE)을 지원하지 않을 수 있습니다.
 needs:
   - test: [test, -d, <home>]
     else: the installation directory does not exist
