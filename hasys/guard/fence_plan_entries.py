@@ -130,6 +130,8 @@ class SharedAddressEntry:
     """Whether the hash uses only the client's address and ignores its port."""
     balanced: bool = False
     """Whether an external load balancer distributes the clients, so that this node serves every client that arrives."""
+    sticky_ports: tuple[int, ...] = ()
+    """The ports of the service, in ascending order, for which the hash is that of ``sticky``."""
 
     @property
     def key(self) -> Address:
@@ -138,6 +140,8 @@ class SharedAddressEntry:
     def to_json(self) -> dict[str, Any]:
         location = {"interface": self.interface, "address": self.address, "resource": self.resource}
         hashing = {"seed": self.seed, "sticky": self.sticky, "balanced": self.balanced}
+        if self.sticky_ports:  # An older guard refuses this kind. It would ignore a field, and hash unlike its peers.
+            return {"kind": "shared-by-port", **location, **hashing, "ports": list(self.sticky_ports)}
         return {"kind": "shared", **location, **hashing}
 
 
@@ -203,13 +207,16 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
             return FuseEntry(json_fields.get_path(raw, "path", f"{where}.path"), resource)
         case "stop":
             return StopEntry(json_fields.get_path(raw, "path", f"{where}.path"), resource)
-        case "shared":
+        case "shared" | "shared-by-port":
             parsed, seed = (
                 parse_address(raw.get("interface"), raw.get("address"), where),
                 json_fields.get_number(raw, "seed"),
             )
             sticky, balanced = raw.get("sticky") is True, raw.get("balanced") is True
-            return SharedAddressEntry(parsed.interface, parsed.address, resource, seed, sticky, balanced)
+            ports = raw.get("ports", [])
+            if not isinstance(ports, list) or not all(json_fields.is_bounded_integer(p) and p < 2**16 for p in ports):
+                raise BadMessage(f"{where}.ports: {json_fields.safe_repr(ports)} is not a list of ports")
+            return SharedAddressEntry(parsed.interface, parsed.address, resource, seed, sticky, balanced, tuple(ports))
         case "relay":
             parsed = parse_address(raw.get("interface"), raw.get("address"), where)
             return RelayEntry(parsed.interface, parsed.address, resource, raw.get("multicast") is True)

@@ -97,6 +97,7 @@ class SharedAddressTarget:
     seed: int
     sticky: bool = False
     balanced: bool = False
+    sticky_ports: tuple[int, ...] = ()
 
 
 @value_class

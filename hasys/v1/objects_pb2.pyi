@@ -920,21 +920,27 @@ class Farm(_message.Message):
 
     STICKY_FIELD_NUMBER: _builtins.int
     DRAIN_FIELD_NUMBER: _builtins.int
+    STICKY_PORTS_FIELD_NUMBER: _builtins.int
     sticky: _builtins.bool
     """Send all connections from one address to the same node. If false, each connection is distributed separately."""
     @_builtins.property
     def drain(self) -> _duration_pb2.Duration:
         """How long a node that leaves the farm keeps its open connections."""
 
+    @_builtins.property
+    def sticky_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Like sticky, but only for these TCP and UDP ports."""
+
     def __init__(
         self,
         *,
         sticky: _builtins.bool = ...,
         drain: _duration_pb2.Duration | None = ...,
+        sticky_ports: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["drain", b"drain"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drain", b"drain", "sticky", b"sticky"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["drain", b"drain", "sticky", b"sticky", "sticky_ports", b"sticky_ports"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

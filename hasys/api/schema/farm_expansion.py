@@ -50,10 +50,21 @@ def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
                 "preconditions do not apply to a farm, which has no Standby: remove them",
             ),
         )
-    if old is not None and old.spec.farm.sticky != spec.farm.sticky and not _is_stopped(old):
+    if spec.farm.sticky and spec.farm.sticky_ports:
+        yield (
+            "spec.farm.stickyPorts",
+            msg("validation.sticky_twice", "sticky: true already covers every port: remove one of the two"),
+        )
+    for index, port in enumerate(spec.farm.sticky_ports):
+        if not 0 < port < 2**16:
+            yield (
+                f"spec.farm.stickyPorts[{index}]",
+                msg("validation.sticky_port", "{value} is not a port: use 1 to 65535", value=port),
+            )
+    if old is not None and (field := _changed_hash_field(old.spec.farm, spec.farm)) and not _is_stopped(old):
         name = group.metadata.name
         yield (
-            "spec.farm.sticky",
+            field,
             msg(
                 "validation.sticky_while_serving",
                 "cannot be changed while the farm serves clients: run 'hasys stop {group}' first",
@@ -139,10 +150,16 @@ def forbidden_changed_field(old: pb.Object, new: pb.Object, level: int) -> str:
         return "spec.address"
     if old.group.spec.mode != new.group.spec.mode:
         return "spec.mode"
-    sticky_changed = old.group.spec.farm.sticky != new.group.spec.farm.sticky
-    return (
-        "spec.farm.sticky" if sticky_changed and not (level >= FARM_STICKY_CHANGES and _is_stopped(old.group)) else ""
-    )
+    if level >= FARM_STICKY_CHANGES and _is_stopped(old.group):
+        return ""
+    return _changed_hash_field(old.group.spec.farm, new.group.spec.farm)
+
+
+def _changed_hash_field(old: pb.Farm, new: pb.Farm) -> str:
+    """Return the path of a changed field that decides which bucket a client is in, or ""."""
+    if old.sticky != new.sticky:
+        return "spec.farm.sticky"
+    return "spec.farm.stickyPorts" if set(old.sticky_ports) != set(new.sticky_ports) else ""
 
 
 def is_run_by_group_itself(group: pb.Group | None, member: pb.Object | Resource) -> bool:

@@ -577,6 +577,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
             return msg("feature.admin_ceiling", "the ceiling admin"), cluster_level.ADMIN_CEILING
         case "Fencing" if obj.fencing.spec.levels:
             return msg("feature.fencing_levels", "fencing in levels"), cluster_level.MIGRATION_LEVEL
+        case "Group" if obj.group.spec.farm.sticky_ports:
+            return msg("feature.sticky_ports", "the setting stickyPorts"), cluster_level.ONLINE_SETTINGS
         case "Group" if obj.group.spec.HasField("backup"):
             return msg("feature.group_backup", "the backup of a group"), cluster_level.BACKUPS
         case "Group" if obj.group.spec.local_paths or obj.group.spec.local_units:

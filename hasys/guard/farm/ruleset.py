@@ -17,6 +17,7 @@ handles frames to and from the other nodes, before and after the address filter
 from __future__ import annotations
 
 import re
+import zlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
@@ -62,6 +63,8 @@ class BucketSetNames(NamedTuple):
 
 def bucket_set_names(group: str, entry: SharedAddressEntry) -> BucketSetNames:
     suffix = f"{chain_suffix(group)}_{entry.seed:x}{'s' if entry.sticky else ''}"
+    if entry.sticky_ports:
+        suffix += f"p{zlib.crc32(_format_ports(entry).encode()):x}"
     return BucketSetNames(f"mine_{suffix}", f"whole_{suffix}", f"used_{suffix}", f"noted_{suffix}")
 
 
@@ -192,9 +195,27 @@ def _relayed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> list[FarmEn
 
 def _address_chains(entry: SharedAddressEntry, sets: BucketSetNames) -> dict[str, tuple[str, ...]]:
     """Return the rules of each chain of one address."""
+    chains = _hashing_chains(entry, sets, is_sticky=entry.sticky)
+    if entry.sticky_ports:  # Their packets take a second set of chains, which maps them to the same buckets.
+        chains |= _hashing_chains(entry, sets, is_sticky=True, prefix="sticky_")
+        for hook, port in zip(_HOOKS, ("dport", "dport", "sport"), strict=True):
+            name = _chain_name(hook, entry)
+            jumps = (f"{protocol} {port} {_format_ports(entry)} goto sticky_{name}" for protocol in ("tcp", "udp"))
+            chains[name] = (*jumps, *chains[name])
+    return chains
+
+
+def _format_ports(entry: SharedAddressEntry) -> str:
+    return f"{{ {', '.join(map(str, entry.sticky_ports))} }}"
+
+
+def _hashing_chains(
+    entry: SharedAddressEntry, sets: BucketSetNames, *, is_sticky: bool, prefix: str = ""
+) -> dict[str, tuple[str, ...]]:
+    """Return the chains for the packets that are hashed in one way. Their names begin with ``prefix``."""
     ip = _family(entry.address)
-    client = f"{ip} saddr" if entry.sticky else f"{ip} saddr . th sport"
-    client_out = f"{ip} daddr" if entry.sticky else f"{ip} daddr . th dport"
+    client = f"{ip} saddr" if is_sticky else f"{ip} saddr . th sport"
+    client_out = f"{ip} daddr" if is_sticky else f"{ip} daddr . th dport"
     bucket, bucket_out, bucket_of_ping = (
         f"jhash {key} mod 256 seed 0x{entry.seed:x}" for key in (client, client_out, f"{ip} saddr")
     )
@@ -210,7 +231,7 @@ def _address_chains(entry: SharedAddressEntry, sets: BucketSetNames) -> dict[str
         f"{icmp} type echo-request {bucket_of_ping} != @{sets.mine} drop",
         f"meta l4proto != {{ tcp, udp, {'icmp' if ip == 'ip' else 'ipv6-icmp'} }} drop",
     )
-    count = _chain_name("counted", entry)
+    count = prefix + _chain_name("counted", entry)
     unknown = (
         from_others,
         "meta l4proto != tcp return",
@@ -240,7 +261,9 @@ def _address_chains(entry: SharedAddressEntry, sets: BucketSetNames) -> dict[str
         f"ct state established {bucket_out} != @{sets.noted} return",
         f"update @{sets.noted} {{ {bucket_out} timeout {ESTABLISHED_TIMEOUT_SECONDS}s }}",
     )
-    hooked = {_chain_name(hook, entry): rules for hook, rules in zip(_HOOKS, (closed, unknown, answers), strict=True)}
+    hooked = {
+        prefix + _chain_name(hook, entry): rules for hook, rules in zip(_HOOKS, (closed, unknown, answers), strict=True)
+    }
     return {count: counted, **hooked}
 
 

@@ -14,6 +14,8 @@ from hasys.model.virtual_mac import is_unicast_mac
 
 _Address = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
+_MAX_STICKY_PORTS = 64
+
 
 def find_address_macros(root: Element, given: Sequence[str]) -> dict[str, str]:
     """Return the values that the ``given`` addresses supply for macros, which scripts and checks may use too."""
@@ -142,13 +144,16 @@ def _virtual_mac(parent: Element, first_address: _Address) -> str:
 def _translate_load_balancing(result: ImportResult, service: Element, group_spec: dict[str, Any]) -> None:
     groups = service.take_all("vip", "loadbalancing_list", "group")
     nodes = {node["name"]: node for node in group_spec["nodes"]}
-    is_sticky = False
+    sticky: set[str] = set()
+    has_other_ports = False
     for group in groups:
         group.take("name")
         for rule in group.take_all("rule"):
             is_for_clients = rule.take("proto") != "arp"
-            is_sticky |= rule.take_choice("filter", "on_port", "on_addr") == "on_addr" and is_for_clients
-            rule.take("port")
+            is_sticky, port = rule.take_choice("filter", "on_port", "on_addr") == "on_addr", rule.take("port")
+            if is_for_clients and is_sticky:
+                sticky.add(port)
+            has_other_ports |= is_for_clients and not is_sticky
             rule.take("virtual_addr")
         for cluster in group.take_all("cluster"):
             hosts = {to_dns_label(host.take("name"), ""): host for host in cluster.take_all("host")}
@@ -160,14 +165,16 @@ def _translate_load_balancing(result: ImportResult, service: Element, group_spec
                 continue
             for name, node in nodes.items():
                 node["weight"] = hosts[name].take_integer("power", 1, 0, 1000) if name in hosts else 0
-    if is_sticky:
+    ports = sorted(int(port) for port in sticky if port.isdecimal() and len(port) < 6 and 0 < int(port) < 2**16)
+    if has_other_ports and 0 < len(sticky) == len(ports) <= _MAX_STICKY_PORTS:
+        group_spec["farm"] = {"stickyPorts": ports}
+    elif sticky:
         group_spec["farm"] = {"sticky": True}
     if groups:
         result.record_behavior_difference(
             msg(
                 "import_safekit.all_ports",
-                "hasys accepts and distributes every port of the address, and by client address if any rule has "
-                "on_addr; close the other ports in the firewall",
+                "hasys accepts and distributes every port of the address; close the other ports in the firewall",
             ),
             groups[0].line,
         )

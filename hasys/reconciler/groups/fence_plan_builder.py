@@ -76,8 +76,8 @@ def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
             return FuseEntry(point, resource)
         case StopTarget(path):
             return StopEntry(path, resource)
-        case SharedAddressTarget(interface, address, seed, sticky, balanced):
-            return SharedAddressEntry(interface, address, resource, seed, sticky, balanced)
+        case SharedAddressTarget(interface, address, seed, sticky, balanced, sticky_ports):
+            return SharedAddressEntry(interface, address, resource, seed, sticky, balanced, sticky_ports)
         case RelayTarget(interface, address, multicast):
             return RelayEntry(interface, address, resource, multicast)
 

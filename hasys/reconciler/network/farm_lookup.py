@@ -18,7 +18,10 @@ def find_farm(cache: ObjectCache, node: str, group: str) -> FarmSettings | None:
         return None
     name = stored.metadata.name
     return FarmSettings(
-        stored.status.farm.seed, stored.spec.farm.sticky, lambda: set(_ready_peers_with_address(cache, name, node))
+        stored.status.farm.seed,
+        stored.spec.farm.sticky,
+        lambda: set(_ready_peers_with_address(cache, name, node)),
+        tuple(sorted(set(stored.spec.farm.sticky_ports))),
     )
 
 

@@ -50,6 +50,8 @@ class FarmSettings:
     """Whether the hash uses only the client's address, and not its port."""
     probing_nodes: Callable[[], Collection[str]] = lambda: ()
     """Return the other nodes whose status shows that they send probes. See :func:`is_sending_probes`."""
+    sticky_ports: tuple[int, ...] = ()
+    """The ports, in ascending order, that are sticky although the farm is not."""
 
 
 def is_sending_probes(status: pb.ResourceStatus) -> bool:
@@ -90,7 +92,11 @@ class FarmInstanceIP(Driver):
         if self._config_error():
             return ()
         balanced, farm = self.spec.way_in == pb.Balancer, self._farm
-        return (SharedAddressTarget(self.interface, self.desired.address, farm.seed, farm.sticky, balanced),)
+        return (
+            SharedAddressTarget(
+                self.interface, self.desired.address, farm.seed, farm.sticky, balanced, farm.sticky_ports
+            ),
+        )
 
     async def adopt(self) -> bool:
         return not self._config_error() and self.desired in self._lo_assignments()

@@ -13,7 +13,7 @@ from hasys.lab.switch import port_name
 from hasys.model.compat import NO_MULTICAST
 from hasys.model.farm_names import multicast_mac
 from tests.proofs import proves
-from tests.support.lab.farm_service import SERVER_SCRIPT, wait_served_by
+from tests.support.lab.farm_service import SERVER_SCRIPT, count_answers, wait_served_by
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.messages import pattern
 
@@ -97,3 +97,12 @@ def test_farm_recovers_when_all_nodes_boot_at_once(lab: Lab, cluster: Cluster) -
     for node in NODES:
         lab.power_on(node)
     wait_served_by(lab, {*NODES}, 60)
+
+
+@pytest.mark.usefixtures("two_may_run")
+def test_client_of_a_sticky_port_stays_with_one_node(lab: Lab, cluster: Cluster) -> None:
+    cluster.hasys("stop", "web", "--yes", timeout=90)
+    cluster.apply(FARM_MANIFEST.replace("mode: Farm", "mode: Farm, farm: {stickyPorts: [8080]}"))
+    cluster.hasys("start", "web", timeout=90)
+    until(lambda: all(seat["percent"] for seat in cluster.group("web")["seats"]), 30, "every node to have a share")
+    until(lambda: set(count_answers(lab)) in [{node} for node in NODES], 30, "one node to answer every connection")

@@ -101,11 +101,14 @@ class FarmNode:
         seed: int = SEED,
         sticky: bool = False,
         balanced: bool = False,
+        sticky_ports: tuple[int, ...] = (),
     ) -> None:
         """Run a farm instance on this node, with the ``owned`` buckets open."""
         group = group or self.instance
         self.ns.run("; ".join(f"ip addr replace {vip}/{128 if ':' in vip else 32} dev lo" for vip in vips))
-        self.set_plan(group, [SharedAddressEntry("eth0", vip, "vip", seed, sticky, balanced) for vip in vips])
+        self.set_plan(
+            group, [SharedAddressEntry("eth0", vip, "vip", seed, sticky, balanced, sticky_ports) for vip in vips]
+        )
         self.address_filter.hold(group, vips, time.monotonic() + HOLD_SECONDS)
         self.filter.set_buckets(group, owned, exclusive)
 
@@ -177,7 +180,15 @@ class Farm:
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
-    def reset(self, *, exclusive: int = 0, seed: int = 0, sticky: bool = False, multicast: bool = False) -> None:
+    def reset(
+        self,
+        *,
+        exclusive: int = 0,
+        seed: int = 0,
+        sticky: bool = False,
+        multicast: bool = False,
+        sticky_ports: tuple[int, ...] = (),
+    ) -> None:
         """Clear the state of earlier tests, give each node a third of the buckets, and make the first node the
         relay.
         """
@@ -187,7 +198,7 @@ class Farm:
         for node in self.nodes:
             node.leave()
         for node, third in zip(self.nodes, THIRDS, strict=True):
-            node.serve(third, third & exclusive, seed=seed, sticky=sticky)
+            node.serve(third, third & exclusive, seed=seed, sticky=sticky, sticky_ports=sticky_ports)
         self.nodes[0].become_relay(multicast=multicast)
 
     def disconnect(self, node: FarmNode) -> None:

@@ -102,6 +102,20 @@ def test_sticky_setting_can_change_only_while_farm_is_stopped(log: CommandLog) -
     assert log.stored(ref_of(changed)).group.spec.farm.sticky
 
 
+def test_sticky_ports_are_checked_and_cannot_change_while_the_farm_serves(log: CommandLog) -> None:
+    def with_ports(*ports: int, sticky: bool = False) -> pb.Object:
+        obj = farm()
+        obj.group.spec.farm.MergeFrom(pb.Farm(sticky=sticky, sticky_ports=ports))
+        return obj
+
+    assert has_message(faults(log, with_ports(80, 70000))[0], "validation.sticky_port", value=70000)
+    assert has_message(faults(log, with_ports(80, sticky=True))[0], "validation.sticky_twice")
+    log.must_put(with_ports(80, 443))
+    assert faults(log, with_ports(443, 80)) == []
+    assert has_message(faults(log, with_ports(443))[0], "validation.sticky_while_serving")
+    assert has_message(log.put(with_ports(443)).message, "transaction.field_immutable", field="spec.farm.stickyPorts")
+
+
 def test_farm_settings_are_rejected_in_mirror_group(log: CommandLog) -> None:
     mirror, address = group("web", "n1", "n2"), vip()
     mirror.group.spec.farm.sticky = True

@@ -109,6 +109,13 @@ def test_farm_keeps_its_affinity_and_weights() -> None:
     assert is_reported(result, "import_safekit.prefix_assumed")
 
 
+@pytest.mark.parametrize(("port", "expected"), [("443", {"stickyPorts": [443]}), ("*", {"sticky": True})])
+def test_farm_keeps_the_affinity_of_each_port(port: str, expected: dict) -> None:
+    rules = f'<group><rule port="{port}" filter="on_addr"/><rule port="80" filter="on_port"/></group>'
+    text = module(f"<vip>{FARM_ADDRESS}<loadbalancing_list>{rules}</loadbalancing_list></vip>{USER}", 'mode="farm"')
+    assert specs(translate(text))["Group/shop"]["farm"] == expected
+
+
 def test_options_supply_prefix_lengths_names_and_macros() -> None:
     addresses = '<virtual_addr addr="shop.example.com"/><virtual_addr addr="%IP%"/>'
     parent = f'<virtual_interface type="vmac_invisible">{addresses}</virtual_interface>'

@@ -76,6 +76,19 @@ def test_all_connections_of_sticky_client_go_to_one_node(shared_farm: Farm) -> N
     assert set().union(*by_address.values()) == set(NODE_NAMES)
 
 
+@pytest.mark.parametrize("vip", BOTH_VIPS)
+@pytest.mark.parametrize("ports", [(443, PORT), (443,)])
+def test_only_the_listed_ports_are_sticky(shared_farm: Farm, vip: str, ports: tuple[int, ...]) -> None:
+    shared_farm.reset(sticky_ports=ports)
+    clients, sockets = shared_farm.connect(100, vip), shared_farm.create_sockets(30, socket.SOCK_DGRAM, vip)
+    served = {(client.sock.getsockname()[0], client.name) for client in clients}
+    served |= {(sock.getsockname()[0], name) for sock, (name,) in zip(sockets, query_udp(sockets, vip), strict=True)}
+    assert (len(served) == len(dict(served))) == (PORT in ports)
+    assert {name for _, name in served} == set(NODE_NAMES)
+    rotate_buckets(shared_farm)
+    assert probe_connections(clients) == {"same": 100}
+
+
 def test_isolated_node_stops_answering_established_connections(farm: Farm) -> None:
     """The node's lease expires in the kernel before another node opens its buckets."""
     n2 = farm.nodes[1]
