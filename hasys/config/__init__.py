@@ -1,7 +1,7 @@
 """The contents of node.yaml: this node's identity, the members' addresses and the paths of its keys.
 
-``hasys init`` writes the file. It holds only bootstrap settings. Anything that can change at run time, such as timings
-and placement, is a replicated object.
+``hasys init`` writes the file. It holds bootstrap settings and those of one machine. Anything that the members share,
+such as timings and placement, is a replicated object.
 """
 
 from __future__ import annotations
@@ -217,6 +217,8 @@ class NodeConfig:
     watchdog: WatchdogConfig = WatchdogConfig()
     last_resort: bool = True
     """Whether the machine resets itself when it can neither reach a leader nor release a disk."""
+    auto_restart: bool = True
+    """Whether a process that has crashed or was killed is restarted. The guard always is."""
     log: LogConfig = LogConfig()
     telemetry: TelemetryConfig | None = None
     """The telemetry that this node exports, or None."""

@@ -88,6 +88,11 @@ def load(path: Path | str, saved: SavedMode | None = None) -> NodeConfig:
                 output=e.strerror,
             )
         ) from None
+    return parse(path, text, saved)
+
+
+def parse(path: Path, text: str, saved: SavedMode | None = None) -> NodeConfig:
+    """Like :func:`load`, but with ``text`` as the content of the file."""
     try:
         raw = read_yaml(text)
     except yaml.YAMLError as e:
@@ -146,7 +151,7 @@ class _ConfigParser:
         "cluster", "clusterId", "node", "members", "profile", "timing", "tls", "leaseSecret", "nodeSecret", "dataDir",
         "runDir", "policy", "arbiter", "router",
         "commonStart", "commonStop", "watchdog", "lastResort", "telemetry", "health", "log", "reboot", "etcd",
-        "detection",
+        "detection", "autoRestart",
     })  # fmt: skip
 
     def __init__(self, path: Path, raw: Any) -> None:
@@ -410,6 +415,7 @@ class _ConfigParser:
                 msg("node_config.use_restart_or_none", "use restart or none"),
             )
             == "restart",
+            auto_restart=self.parse_auto_restart(),
             log=self.log(),
             telemetry=self.parse_telemetry(members, name),
             health=self.parse_health_endpoint(),
@@ -423,6 +429,14 @@ class _ConfigParser:
         if config.lease_secret.exists():  # only voters have it
             self.check_secret_file_mode("leaseSecret", config.lease_secret)
         return config
+
+    def parse_auto_restart(self) -> bool:
+        if not isinstance(value := self.raw.get("autoRestart", True), bool):
+            self.refuse(
+                "autoRestart",
+                msg("node_config.invalid_boolean", "invalid value {value!r}; use true or false", value=value),
+            )
+        return bool(value)
 
     def parse_timing(self, name: str) -> Timing:
         raw = self.raw.get("timing", {})

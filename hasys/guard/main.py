@@ -15,10 +15,11 @@ import sys
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import hasys
-from hasys.config import NodeConfig
+from hasys.config import NodeConfig, reloading
 from hasys.guard import (
     agent_restart,
     crash_log,
@@ -94,6 +95,7 @@ class GuardProcess:
         persistent = self._load_state()
         self.sockets = LeaseSockets(config, self.loop, lambda data, remote: self.guard.on_datagram(data, remote=remote))
         self.agent_channel = AgentChannel()
+        self._notifier = Notifier.from_environment()
         self.guard = Guard(self._build_dependencies(persistent), persistent)
 
     def _load_state(self) -> PersistentState:
@@ -196,9 +198,7 @@ class GuardProcess:
             read_service_report=lambda: ServiceReport.read(config.run_dir),
             kill_store=self._kill_store,
             find_remote_lock=worker_thread.WorkerThread("locks", self.loop, self._find_remote_lock, repr).submit,
-            reset_machine=emergency_reset.reset_machine
-            if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
-            else None,
+            reset_machine=emergency_reset.reset_machine if _may_reset(config) else None,
             agent_restart_announced_at=lambda: agent_restart.announced_at(config.run_dir),
             agent_stop_announced_at=lambda: agent_restart.stop_announced_at(config.run_dir),
             log=lambda line: log_writer.submit(line, lambda result: None),
@@ -248,7 +248,7 @@ class GuardProcess:
         self.guard.start()
         server = SocketServer(self.config.guard_socket, self.loop, handler.on_request, handler.on_closed)
         self._collect_garbage()
-        notifier, watchdog = Notifier.from_environment(), self.guard.deps.watchdog
+        notifier, watchdog = self._notifier, self.guard.deps.watchdog
         self._notify_alive(notifier)
         self._log(f"guard of {self.config.instance} is running" + "".join(f"; {line}" for line in hardening_failures))
         if watchdog.error:
@@ -291,8 +291,28 @@ class GuardProcess:
         signal.set_wakeup_fd(write_end.fileno())
         for signum in (signal.SIGTERM, signal.SIGINT):
             signal.signal(signum, lambda *_: self.loop.stop())
-        self.loop.add_reader(read_end.fileno(), lambda: _drain(read_end))
+        signal.signal(signal.SIGUSR1, lambda *_: None)
+        self.loop.add_reader(read_end.fileno(), lambda: self._on_signals(read_end))
         self._signal_sockets = (read_end, write_end)
+
+    def _on_signals(self, read_end: socket.socket) -> None:
+        source, run_dir = self.guard.deps.policy_source, self.config.run_dir
+        with suppress(BlockingIOError):
+            if signal.SIGUSR1 in read_end.recv(256) and source is not None:
+                source.load(lambda new: reloading.run_and_answer(run_dir, "guard", lambda: self._adopt_settings(new)))
+
+    def _adopt_settings(self, new: NodeConfig | Refused) -> None:
+        if isinstance(new, Refused):
+            raise new
+        deps = self.guard.deps
+        try:
+            deps.watchdog.reconfigure(new.watchdog, new.name)
+        finally:  # The supervisor and the leader must know of the watchdog's state at once.
+            self._notifier.send(ALIVE, watchdog=deps.watchdog.descriptor)
+            deps.holder.schedule.broadcast_now(self.clock())
+            self.guard.tick()
+        deps.reset_machine = emergency_reset.reset_machine if _may_reset(new) else None
+        self.config = replace(self.config, log=new.log)
 
     def _log(self, line: str) -> None:
         formatted = f"guard: {escape_to_one_line(line)}"
@@ -357,8 +377,8 @@ def _describe_clock_problem(certificate: Path) -> str:
     return wrong_clock_message(certificate) if is_clock_behind(certificate) else ""
 
 
-def _drain(sock: socket.socket) -> None:
-    sock.recv(64)
+def _may_reset(config: NodeConfig) -> bool:
+    return config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
 
 
 def _open_filters(

@@ -22,12 +22,14 @@ import struct
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from hasys.config import WatchdogConfig
 from hasys.guard.event_loop import EventLoop
 from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
 from hasys.model.value_class import value_class
 
 IDLE_PET_SECONDS = 0.5
@@ -94,6 +96,10 @@ class WatchdogDevice:
                 )
                 raise OSError(e.errno, reason) from None
             return float(current)
+
+    def set_timeout(self, seconds: int) -> None:
+        """Request another timeout, which also pets the watchdog."""
+        self.timeout = self._negotiate_timeout(seconds)
 
     def _ioctl(self, request: int, value: int) -> int:
         return int(struct.unpack("i", fcntl.ioctl(self._fd, request, struct.pack("i", value)))[0])
@@ -176,6 +182,7 @@ class WatchdogManager:
             inherited_fd,
         )
         self._device: WatchdogDevice | None = None
+        self._timer_serial = 0
         self.error = ""
         """Why the watchdog is not armed although node.yaml requests it."""
 
@@ -212,6 +219,55 @@ class WatchdogManager:
             with suppress(OSError):
                 self._open(self._settings, self._inherited_fd).disarm()
 
+    def reconfigure(self, settings: WatchdogConfig, node: str) -> None:
+        """Follow other settings. After ``Refused`` or ``OSError``, the previous ones apply and nothing is fenced."""
+        if settings == self._settings:
+            return
+        if self._device is not None:
+            self._change_armed_device(self._device, settings, node)
+        elif settings.mode != "off":
+            previous = self._settings, self.error
+            self._settings = replace(settings, mode="auto")  # Under ``required``, a failure would fence the groups.
+            self._arm()
+            if self.error and settings.mode == "required":
+                error = self.error
+                self._settings, self.error = previous
+                raise Refused(msg("guard_watchdog.cannot_arm", "cannot arm the watchdog: {error}", error=error))
+        self._settings = settings
+        self._timer_serial += 1
+        if settings.mode == "off":
+            self.error = ""
+        else:
+            self._arm_and_pet_if_idle()
+
+    def _change_armed_device(self, device: WatchdogDevice, settings: WatchdogConfig, node: str) -> None:
+        is_off = settings.mode == "off"
+        if not is_off and settings.device != self._settings.device:
+            raise Refused(msg("guard_watchdog.other_device", "to use another device, first set watchdog.mode=off"))
+        if not is_off and settings.timeout == self._settings.timeout:
+            return
+        if self._callbacks.is_holding() or self._callbacks.is_fencing():
+            raise Refused(
+                msg(
+                    "guard_watchdog.in_use",
+                    "the other members rely on the watchdog while this node runs a group; first run 'hasys "
+                    "maintenance on {node} --evacuate'",
+                    node=node,
+                )
+            )
+        if not is_off:
+            device.set_timeout(settings.timeout)
+        elif device.stoppable:
+            self._device = None
+            device.disarm()
+        else:
+            raise Refused(
+                msg(
+                    "guard_watchdog.no_way_out",
+                    "the watchdog's driver has the option nowayout, so it cannot be disarmed",
+                )
+            )
+
     def on_grant(self) -> None:
         """Pet the watchdog after a fresh grant that covers every held group."""
         if not self._callbacks.is_fencing():
@@ -239,7 +295,10 @@ class WatchdogManager:
         if not self._callbacks.is_holding() and not self._callbacks.is_fencing():
             self._pet()
         delay = IDLE_PET_SECONDS if self._device is not None else ARM_RETRY_SECONDS
-        self._loop.call_at(self._loop.now() + delay, self._arm_and_pet_if_idle)
+        serial = self._timer_serial
+        self._loop.call_at(
+            self._loop.now() + delay, lambda: self._arm_and_pet_if_idle() if serial == self._timer_serial else None
+        )
 
     def _arm(self) -> None:
         name, inherited_fd, self._inherited_fd = self._settings.device, self._inherited_fd, None

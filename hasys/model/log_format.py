@@ -93,6 +93,17 @@ def log_to_stderr(log_format: str = "text", role: str = "", node: str = "") -> N
     A text line has the time, level, component and message. The variable ``HASYS_LOG`` sets the minimum level.
     """
     handler = logging.StreamHandler(sys.stderr)
-    text_formatter = OneLineFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s")
-    handler.setFormatter(JsonFormatter(LogSource(role, node)) if log_format == "json" else text_formatter)
+    handler.setFormatter(_create_formatter(log_format, role, node))
     logging.basicConfig(level=os.environ.get("HASYS_LOG", "INFO"), handlers=[handler])
+
+
+def change_log_format(log_format: str, role: str, node: str) -> None:
+    """Change the format that :func:`log_to_stderr` has set."""
+    for handler in logging.getLogger().handlers:
+        handler.setFormatter(_create_formatter(log_format, role, node))
+
+
+def _create_formatter(log_format: str, role: str, node: str) -> logging.Formatter:
+    if log_format == "json":
+        return JsonFormatter(LogSource(role, node))
+    return OneLineFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s")

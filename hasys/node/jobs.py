@@ -50,6 +50,8 @@ def get_handlers(config: NodeConfig) -> Handlers:
     if WORKER_VARIABLE in os.environ:  # Root on this machine could read the keys of all its clusters.
         raise Refused(msg("job.shared_witness", "it is a shared witness, which runs no commands for a cluster"))
 
+    from hasys.node.settings import change  # A witness on Windows imports this module, but cannot import that one.
+
     def start(job: str, command: Sequence[str]) -> JobReport:
         _find_job(config, job).start(command)
         return Job(config, job).report()
@@ -64,6 +66,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
 
     return dict(
         (
+            *change.get_handlers(config).items(),
             job_steps.check.handled_by(lambda job: _find_job(config, job).report()),
             job_steps.start.handled_by(start),
             job_steps.wait.handled_by(lambda job: _find_job(config, job).wait()),

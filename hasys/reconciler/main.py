@@ -24,12 +24,12 @@ from hasys.api.schema.node_steps import backup_steps, group_steps
 from hasys.api.schema.node_steps.base import (
     NodeStep,
 )
-from hasys.config import NodeCommand, NodeConfig
+from hasys.config import NodeCommand, NodeConfig, reloading
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
-from hasys.model.log_format import log_to_stderr
+from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.persistent_object_cache import DiskCache
@@ -97,6 +97,7 @@ async def _main(config: NodeConfig) -> None:
     stop_requested = anyio.Event()
     async with Client(from_node_config(config), lasting=True) as client, anyio.create_task_group() as tasks:
         agent = Agent(config, StoreClient(client, config.name), base_cgroup, tasks)
+        reloading.listen(config, "agent", agent.adopt_settings)
         tasks.start_soon(_stop_on_signal, tasks, stop_requested, agent.roles)
         if "WATCHDOG_PID" in os.environ:  # systemd replaces the hung processes of this node.
             tasks.start_soon(kill_hung_guard, RoleLock(config.run_dir, "guard"), agent.guard.count_pings)
@@ -138,6 +139,7 @@ class Agent(Components):
         self._inspections = Inspections(
             node, cache, self._drills, self._proofs, self.store.report, tasks, config.run_dir
         )
+        self._common_start = config.common_start
         reboot_actions = self._run_reboot, partial(self._record_node_event, "NodeNotRebooted")
         self._reboot_handler = RebootHandler(node, config.reboot, cache, self.records, reboot_actions)
         self._supervision = SupervisionTracker(
@@ -227,12 +229,24 @@ class Agent(Components):
         await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
         return self.step_handlers[step]
 
+    def adopt_settings(self, config: NodeConfig) -> None:
+        """Follow a changed node.yaml. Any thread may call this."""
+        change_log_format(config.log.format, "agent", self.node)
+        if self._common_start is None and config.common_start is not None:
+            boot_hook.skip_for_this_boot(self.records)
+        self._reboot_handler.spec, self._common_start = config.reboot, config.common_start
+
     async def run_boot_hook(self) -> None:
         """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/reference/resources.md."""
         if self.config.common_start is not None:
             cgroup = Cgroup(self.cgroup.path / "common")
             await run_common_start(
-                self.config.common_start, cgroup, self.records, self.outputs, self._record_node_event
+                self.config.common_start,
+                cgroup,
+                self.records,
+                self.outputs,
+                self._record_node_event,
+                lambda: self._common_start,
             )
 
     def _record_node_event(self, reason: str, cause: str) -> None:

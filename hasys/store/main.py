@@ -22,7 +22,7 @@ from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.what_if_service import WhatIfService
-from hasys.config import ARBITER, GATEWAY, NodeConfig
+from hasys.config import ARBITER, GATEWAY, NodeConfig, reloading
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX
@@ -30,7 +30,7 @@ from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.model.log_format import log_to_stderr
+from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.model.timing import Timing, format_seconds
 from hasys.portable import IS_WINDOWS, server
 from hasys.store import cluster_and_node_object_updates, cluster_policy, peer_replacement, stand_in
@@ -367,6 +367,7 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 def run(config: NodeConfig) -> None:
     """Run the store process. If a component fails, log one line and exit with status 1."""
     log_to_stderr(config.log.format, "store", config.name)
+    reloading.listen(config, "store", lambda new: change_log_format(new.log.format, "store", config.name))
     try:
         server.reserve_resources()
     except OSError as e:

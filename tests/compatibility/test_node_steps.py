@@ -23,6 +23,7 @@ from hasys.api.schema.node_steps import (
     restore_steps,
     schedule_steps,
     service_steps,
+    settings_steps,
     volume_steps,
 )
 from hasys.api.schema.node_steps import postgresql_steps as pg
@@ -60,6 +61,7 @@ LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == prepara
 LATER_STEPS |= {
     getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")
 }
+LATER_STEPS |= {settings_steps.check, settings_steps.change}
 LATER_STEPS |= {kit_steps.repair, kit_steps.restore_config_files, kit_steps.install_setup}
 
 DRBD, OLD_DRBD = ("r0", "/dev/drbd0"), "resource='r0', device='/dev/drbd0'"

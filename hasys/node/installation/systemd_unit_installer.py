@@ -21,7 +21,7 @@ from hasys.node.installation import package_hook_files, runtime_cleanup, unit_fi
 from hasys.node.process_entry import hasys_command
 from hasys.node.shared_witness import service as shared_service
 from hasys.node.shared_witness.registry import Registry
-from hasys.node.supervision.process_specs import member_roles
+from hasys.node.supervision.process_specs import member_roles, restart_statuses
 from hasys.util import systemd
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
@@ -232,7 +232,7 @@ StartLimitIntervalSec=0
 Type=notify
 SyslogIdentifier=hasys
 ExecStart={_quote_for_unit(hasys_command(config, role, "run"))}
-Restart=always
+{_restart_condition(config, role)}
 {_RESTART_SETTINGS.get(role, "RestartSec=200ms")}
 WatchdogSec={_watchdog_seconds(config, role):g}s
 WatchdogSignal=SIGKILL
@@ -294,6 +294,12 @@ systemd may extend any restart delay by up to 250 ms (its timer accuracy, see sd
 would then return too late to keep its lease under the ``fast`` profile. The guard therefore pauses only after it has
 exited with an error, which is likely to recur.
 """
+
+
+def _restart_condition(config: NodeConfig, role: str) -> str:
+    if (statuses := restart_statuses(config, role)) is None:
+        return "Restart=always"
+    return f"Restart=on-success\nRestartForceExitStatus={' '.join(map(str, statuses))}"
 
 
 def _watchdog_seconds(config: NodeConfig, role: str) -> float:

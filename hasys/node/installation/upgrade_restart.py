@@ -145,7 +145,7 @@ def find_installed_members(unit_dir: Path, on_skipped: ProgressCallback = ignore
                 except ConfigRefused as error:
                     on_skipped(msg("renew.unit_skipped", "skipped {unit}: {error}", unit=unit.name, error=error))
     return [
-        replace(member, command_files_unit=_read_command_files_unit(member.config, unit_dir))
+        replace(member, command_files_unit=read_command_files_unit(member.config, unit_dir))
         for member in members.values()
     ]
 
@@ -195,7 +195,7 @@ def _parse_exec_start(unit_text: str) -> list[str]:
     return shlex.split(line.removeprefix("ExecStart=").replace("%%", "%"))
 
 
-def _read_command_files_unit(config: NodeConfig, unit_dir: Path) -> str:
+def read_command_files_unit(config: NodeConfig, unit_dir: Path) -> str:
     unit = unit_dir / f"hasys-{config.instance}-command-files.service"
     return unit.read_text("utf-8") if unit.exists() else ""
 

@@ -59,7 +59,7 @@ class LogTail:
     # The default is immutable.
     def __init__(self, path: Path, prefix: str, output: NonBlockingOutput, log: LogConfig = LogConfig()) -> None:  # noqa: B008
         self.path = path
-        self._log_settings = log
+        self.log_settings = log
         self._prefix = prefix.encode()
         self._output = output
         self._offset = path.stat().st_size if path.exists() else 0
@@ -78,12 +78,12 @@ class LogTail:
             self._offset = 0
         if size > self._offset:
             self._print_new_lines()
-        if size > self._log_settings.max_bytes and (self._offset >= size or size > 4 * self._log_settings.max_bytes):
+        if size > self.log_settings.max_bytes and (self._offset >= size or size > 4 * self.log_settings.max_bytes):
             self._rotate()
 
     def _rotate(self) -> None:
         """Copy the file to ``.1``, after shifting the older files, and truncate it. The child keeps its descriptor."""
-        for number in range(self._log_settings.keep - 1, 0, -1):
+        for number in range(self.log_settings.keep - 1, 0, -1):
             with contextlib.suppress(FileNotFoundError):
                 self._rotated_path(number).replace(self._rotated_path(number + 1))
         shutil.copyfile(self.path, self._rotated_path(1))

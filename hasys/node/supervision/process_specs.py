@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
@@ -12,6 +13,9 @@ from hasys.linux import cgroup
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.node.process_entry import hasys_command, run_core_role
+
+if TYPE_CHECKING:
+    from hasys.node.supervision.supervisor import SupervisorConfig
 
 
 def member_roles(config: NodeConfig) -> tuple[str, ...]:
@@ -60,10 +64,16 @@ def supervise(config: NodeConfig) -> int:
     if sys.platform == "win32":  # A witness has only the store, and its Windows service restarts it.
         run_core_role("store", config.path)
         return 0
-    from hasys.node.supervision.supervisor import RoleSpec, Supervisor, SupervisorConfig
+    from hasys.node.supervision.supervisor import Supervisor
+
+    return Supervisor(_plan_supervision(config), lambda: _plan_supervision(load(config.path))).run()
+
+
+def _plan_supervision(config: NodeConfig) -> SupervisorConfig:
+    from hasys.node.supervision.supervisor import RoleSpec, SupervisorConfig
 
     names = member_roles(config)
-    plan = SupervisorConfig(
+    return SupervisorConfig(
         roles=[
             RoleSpec(
                 name,
@@ -71,6 +81,7 @@ def supervise(config: NodeConfig) -> int:
                 realtime=name == "guard",
                 vital=name == ("guard" if "guard" in names else "store"),
                 max_restart_delay=max_restart_delay(config, name),
+                restart_statuses=restart_statuses(config, name),
                 max_silence=10.0 if name == "guard" else 30.0,  # The groups are down while the guard hangs.
             )
             for name in names
@@ -80,7 +91,16 @@ def supervise(config: NodeConfig) -> int:
         hand_over_command=hasys_command(config, "node", "hand-over") if config.me.runs_groups else (),
         on_stopped={"agent": lambda: _kill_remaining_groups(config)},
     )
-    return Supervisor(plan).run()
+
+
+def restart_statuses(config: NodeConfig, role: str) -> tuple[int, ...] | None:
+    """Return the only exit statuses after which the process of ``role`` is restarted, or None if it always is.
+
+    Without a guard, nothing would stop the programs of a lost node. The store exits with 1 to begin a new generation.
+    """
+    if config.auto_restart or role == "guard":
+        return None
+    return (0, 1) if role == "store" else (0,)
 
 
 def max_restart_delay(config: NodeConfig, role: str) -> float:

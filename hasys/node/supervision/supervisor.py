@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import select
 import signal
@@ -21,7 +22,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
-from hasys.config import LogConfig
+from hasys.config import LogConfig, reloading
 from hasys.linux import syscalls
 from hasys.linux.sd_notify import ALIVE, LISTEN_FDS_START, READY, STOPPING, Notifier
 from hasys.node.supervision.child_output_capture import LogTail, NonBlockingOutput
@@ -68,6 +69,8 @@ class RoleSpec:
     """
     max_silence: float = 30.0
     """Seconds without a keep-alive after which the process counts as hung, and is killed."""
+    restart_statuses: Sequence[int] | None = None
+    """If set, the process stays down after any other exit status, and after any signal except SIGTERM."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,8 +191,9 @@ def _open_pidfd(pid: int) -> int:
 class Supervisor:
     """Runs the configured processes until a signal stops it. Use an instance only once, from the main thread."""
 
-    def __init__(self, config: SupervisorConfig) -> None:
-        self._config = config
+    def __init__(self, config: SupervisorConfig, reload: Callable[[], SupervisorConfig] | None = None) -> None:
+        """``reload`` returns the configuration to follow after SIGUSR1."""
+        self._config, self._load_config = config, reload or (lambda: config)
         self._lock = RoleLock(config.run_dir, "supervisor")
         self._terminal = NonBlockingOutput(sys.stderr.fileno())
         self._children: list[_Child] = []
@@ -234,7 +238,7 @@ class Supervisor:
         for sock in (self._wakeup_reader, self._wakeup_writer):
             sock.setblocking(False)
         signal.set_wakeup_fd(self._wakeup_writer.fileno(), warn_on_full_buffer=False)
-        for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
+        for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD, signal.SIGUSR1):
             signal.signal(signum, lambda *_: None)
 
     def _wait_for_event(self, now: float) -> None:
@@ -256,6 +260,8 @@ class Supervisor:
         return healthy and self._phase is _Phase.RUNNING and not self._terminal.is_terminal
 
     def _on_signal(self, signum: int) -> None:
+        if signum == signal.SIGUSR1 and self._phase is _Phase.RUNNING:
+            reloading.run_and_answer(self._config.run_dir, "supervisor", self._reload)
         if signum == signal.SIGINT:
             self._interrupts += 1
             if self._interrupts == 2:
@@ -287,6 +293,24 @@ class Supervisor:
     @property
     def _should_restart_children(self) -> bool:
         return self._phase in (_Phase.RUNNING, _Phase.HANDING_OVER)
+
+    def _reload(self) -> None:
+        """Start the roles that were added or may now be restarted, and end those that were removed."""
+        config = self._load_config()
+        present = {child.role.name: child for child in self._children}
+        self._children = [
+            present.pop(role.name, None) or _Child(role, config.run_dir, self._terminal, config.log)
+            for role in config.roles
+        ]
+        self._config = config
+        for child, role in zip(self._children, config.roles, strict=True):
+            child.role, child.tail.log_settings = role, config.log
+            if role.restart_statuses is None:
+                child.start_at = 0.0
+        for child in present.values():
+            child.send_signal(signal.SIGKILL)  # The optional roles have no state.
+            child.on_exit(time.monotonic())
+            child.listener.close()
 
     def _start_due_children(self, now: float) -> None:
         if not self._should_restart_children:
@@ -321,6 +345,9 @@ class Supervisor:
                 pid = child.process.pid
                 delay = child.on_exit(now)
                 restart_note = f"; restarting in {delay:g} s" if delay else ""
+                statuses = child.role.restart_statuses
+                if statuses is not None and exit_codes.get(pid) not in (None, -signal.SIGTERM, *statuses):
+                    child.start_at, restart_note = math.inf, "; not restarting, because autoRestart is false"
                 self._log(
                     f"{child.role.name}: pid {pid} "
                     f"{PROCESS_ENDED}{_describe_exit(exit_codes.get(pid))}"

@@ -33,11 +33,12 @@ async def run_common_start(
     records: RuntimeRecords,
     outputs: OutputFiles,
     record_event: Callable[[str, str], None],
+    get_current: Callable[[], BootCommand | None] | None = None,
 ) -> None:
     """Run the node's boot hook (``commonStart``) once per boot, and return when the node may take roles.
 
     ``record_event`` takes a reason and a cause. Processes that the command leaves behind stay in
-    ``cgroup``, which is never fenced.
+    ``cgroup``, which is never fenced. A retry uses the hook from ``get_current``, which a user may have corrected.
     """
     if records.read(RECORD_GROUP, RECORD_NAME) is not None:
         return
@@ -54,8 +55,17 @@ async def run_common_start(
         if spec.continue_on_failure:
             break
         await anyio.sleep(RETRY_SECONDS)
+        if (current := get_current() if get_current else spec) is None:
+            record_event("ProblemResolved", "CommonStartFailed")
+            return
+        spec = current
     await anyio.sleep(spec.wait)
     records.write(RECORD_GROUP, RECORD_NAME, {"command": list(spec.command)})
+
+
+def skip_for_this_boot(records: RuntimeRecords) -> None:
+    """Keep a new hook from running at a restart of the agent, when the node may already have groups."""
+    records.write(RECORD_GROUP, RECORD_NAME, {"command": []})
 
 
 async def run_node_command(

@@ -39,7 +39,7 @@ class RebootHandler(ChangeSender):
     ) -> None:
         super().__init__("cannot carry out the reboot request")
         self._node = node
-        self._spec = spec
+        self.spec = spec
         self._cache = cache
         self._records = records
         self._run_command, self._on_failure = callbacks
@@ -66,12 +66,18 @@ class RebootHandler(ChangeSender):
 
     async def _reboot(self, request: str) -> None:
         self._records.write(RECORD_GROUP, RECORD_NAME, {"request": request})
-        if self._spec is None:
-            self._on_failure(msg("agent.no_reboot_command", "node.yaml has no reboot command"))
+        if (spec := self.spec) is None:
+            self._on_failure(
+                msg(
+                    "agent.reboot_not_allowed",
+                    "reboots are not enabled; run 'hasys config set {node} reboot=true'",
+                    node=self._node,
+                )
+            )
             return
-        log.warning("rebooting: %s", " ".join(self._spec.command))
+        log.warning("rebooting: %s", " ".join(spec.command))
         try:
-            error = await self._run_command(self._spec)
+            error = await self._run_command(spec)
         except HasysError as e:
             error = str(e)
         if error:

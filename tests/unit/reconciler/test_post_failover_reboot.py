@@ -75,7 +75,7 @@ async def test_new_agent_in_same_boot_does_not_repeat_reboot(tmp_path: Path) -> 
 
 @pytest.mark.parametrize(
     ("command", "outcome", "expected_error"),
-    [(None, "", english("agent.no_reboot_command")), (COMMAND, "exit status 1", "exit status 1")],
+    [(None, "", english("agent.reboot_not_allowed", node="n1")), (COMMAND, "exit status 1", "exit status 1")],
 )
 async def test_reboot_failure_is_reported(
     tmp_path: Path, command: NodeCommand | None, outcome: str, expected_error: str

@@ -15,7 +15,7 @@ from hasys.model.node_jobs import WAIT_SECONDS, JobReport
 NO_JOB = "none"
 """The ID for the steps that concern no job."""
 _TIMEOUT_SECONDS = 30.0
-_AFTER_DASHES = plain_words(lambda words: ["--", *words] if words else [], lambda *words: [words[1:]])
+AFTER_DASHES = plain_words(lambda words: ["--", *words] if words else [], lambda *words: [words[1:]])
 
 
 def new_job_id() -> str:
@@ -32,7 +32,7 @@ def check(job: str) -> JobReport:
     """Check that the member can run jobs."""
 
 
-@step("node job start *", _AFTER_DASHES, timeout=_TIMEOUT_SECONDS, abridge=_less_output)
+@step("node job start *", AFTER_DASHES, timeout=_TIMEOUT_SECONDS, abridge=_less_output)
 def start(job: str, command: Sequence[str]) -> JobReport:
     """Start a command, unless this job was started before."""
 
@@ -42,7 +42,7 @@ def wait(job: str) -> JobReport:
     """Wait for the end of a job, for a limited time."""
 
 
-@step("node job rejoin *", _AFTER_DASHES, timeout=_TIMEOUT_SECONDS, abridge=_less_output)
+@step("node job rejoin *", AFTER_DASHES, timeout=_TIMEOUT_SECONDS, abridge=_less_output)
 def rejoin(job: str, earlier: Sequence[str]) -> JobReport:
     """Start the job of ``hasys restore --all-members``, which waits until the ``earlier`` members have stopped."""
 
@@ -52,6 +52,6 @@ def cancel(job: str) -> JobReport:
     """End all processes of a job."""
 
 
-@step("node job certificate *", _AFTER_DASHES, timeout=_TIMEOUT_SECONDS)
+@step("node job certificate *", AFTER_DASHES, timeout=_TIMEOUT_SECONDS)
 def certificate(job: str, renewed: Sequence[str]) -> JobReport:
     """Install the certificate in ``renewed``, if there is one, and return the member's certificate as output."""

@@ -1,0 +1,1 @@
+"""Change the node.yaml of this machine while its groups keep running."""
