@@ -87,7 +87,7 @@ def subscribe(office: Office, node: str) -> Receiver:
     return receiver
 
 
-@pytest.mark.page("guides/data-restore.md", "Restore onto new servers")
+@pytest.mark.page("guides/restore.md", "Restore onto new servers")
 def test_wordpress_returns_after_ransomware_and_after_the_loss_of_both_servers(images, tmp_path):
     with open_disaster(images, BLOG, tmp_path) as disaster:
         office, site = disaster.office, WordPress(Browser(disaster.office.lab, VIP))
@@ -114,7 +114,7 @@ def test_wordpress_returns_after_ransomware_and_after_the_loss_of_both_servers(i
         disaster.lose("n1", "n2")
         disaster.create_new_cluster("wordpress", "nginx-common", "mariadb-server")
         office.sh("n3", "apt-get -qq -y --no-install-recommends install restic")
-        (step,) = Reader(office, "guides/data-restore.md", ["Restore onto new servers"]).remaining
+        (step,) = Reader(office, "guides/restore.md", ["Restore onto new servers"]).remaining
         assert count_questions(office.sh("n3", step.text, "y").output) == 1
         wait_for_data(site, "before", "after")
         assert disaster.describe_files("n3", *CHECKED_PATHS) == files

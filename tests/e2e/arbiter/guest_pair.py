@@ -1,4 +1,4 @@
-"""Two guests with real NFS and SMB clients, on which a test follows docs/guides/arbiter.md."""
+"""Two guests with real NFS and SMB clients, on which a test follows docs/advanced/arbiter.md."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class GuestPair:
     def follow(self, heading: str, before_step: Callable[[str, str], None] = lambda _node, _command: None) -> None:
         """Take the steps below a heading of the guide. Both nodes get each file, except a bucket's credentials."""
         token = ""
-        for step in (step for step in read_steps("guides/arbiter.md") if step.heading == heading):
+        for step in (step for step in read_steps("advanced/arbiter.md") if step.heading == heading):
             text = step.text if step.content is None else step.content
             for placeholder, value in {**_REPLACEMENTS, "TOKEN": token}.items():
                 text = text.replace(placeholder, value)

@@ -1,4 +1,4 @@
-"""Follow docs/guides/arbiter.md with a real NFS, SMB and S3 server, and inject faults while a client writes.
+"""Follow docs/advanced/arbiter.md with a real NFS, SMB and S3 server, and inject faults while a client writes.
 
 Run with ``make arbiter``. The nodes are guests, because the kernel of a test machine may lack the clients.
 """
@@ -49,7 +49,7 @@ def guest_pair(server_class: type[StorageServer]) -> Iterator[GuestPair]:
             raise
 
 
-@pytest.mark.page("guides/arbiter.md", "Use an NFS share", "Check the arbiter")
+@pytest.mark.page("advanced/arbiter.md", "Use an NFS share", "Check the arbiter")
 def test_nfs() -> None:
     with guest_pair(NfsServer) as pair:
         follow_share_guide(pair, "Use an NFS share", "hard", "soft")
@@ -57,7 +57,7 @@ def test_nfs() -> None:
         reboot_without_share(pair)
 
 
-@pytest.mark.page("guides/arbiter.md", "Use an SMB share", "Check the arbiter")
+@pytest.mark.page("advanced/arbiter.md", "Use an SMB share", "Check the arbiter")
 def test_smb() -> None:
     with guest_pair(SambaServer) as pair:
         follow_share_guide(pair, "Use an SMB share", "cache=none", "cache=strict")
@@ -65,7 +65,7 @@ def test_smb() -> None:
         reboot_without_share(pair)
 
 
-@pytest.mark.page("guides/arbiter.md", "Use an S3 bucket", "Check the arbiter")
+@pytest.mark.page("advanced/arbiter.md", "Use an S3 bucket", "Check the arbiter")
 def test_s3() -> None:
     with guest_pair(SeaweedServer) as pair:
         pair.follow("Use an S3 bucket")

@@ -251,8 +251,8 @@ def test_lone_survivor_waits_for_the_repository_and_restores_without_a_leader() 
 @pytest.mark.deep
 @pytest.mark.timeout(600)
 @pytest.mark.page(
-    "guides/data-restore.md",
-    "Restore files",
+    "guides/restore.md",
+    "Restore deleted or damaged files",
     "Copy files beside production",
     "Restore the whole group",
     "Undo a restore",
@@ -263,9 +263,9 @@ def test_damaged_repository_costs_no_downtime_and_a_failed_or_stopped_group_is_r
         machine.run("sh", "-c", f"mkdir -p {PATH}/shop/invoices && cd {PATH}/shop && touch prices.ods invoices/1")
         site.backups.take(site.other(machine.name))
         machine.run("rm", "-r", f"{PATH}/shop")
-        page = Reader(site, "guides/data-restore.md")
+        page = Reader(site, "guides/restore.md")
         page.values = {"09:00": "0s", "root/old": f"{machine.disk}/old"}
-        page.run_through("--out")
+        page.run_through("--save-to")
         machine.run("ls", f"{PATH}/shop/prices.ods", f"{machine.disk}/old{PATH}/shop/invoices/1")
 
         active = site.write("dead")

@@ -54,11 +54,11 @@ def run_with_suggested_lease(machine_set: MachineSet, name: str, command: str) -
     print(machine_set.machines[name].run(command).output)
 
 
-@pytest.mark.page("guides/upgrade.md", "Switch from a clone to the package")
+@pytest.mark.page("advanced/upgrade-and-rollback.md", "Switch from a clone to the package")
 def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster: MachineSet) -> None:
     probe: Probe = source_cluster.lab.probe(ADDRESS)
     probe.wait_answer(10)
-    commands = doc_commands.read_commands("docs/guides/upgrade.md", "Switch from a clone to the package")
+    commands = doc_commands.read_commands("docs/advanced/upgrade-and-rollback.md", "Switch from a clone to the package")
     start = time.monotonic()
     for name in ("w", "n2", "n1"):
         for line in commands:  # The page shows the commands for n1.

@@ -34,7 +34,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
     """Check that a test has finished its page, and print the state of the machines if it fails."""
-    reader, servers = pyfuncitem.funcargs.get("page"), pyfuncitem.funcargs.get("servers")
+    reader = pyfuncitem.funcargs.get("page") or pyfuncitem.funcargs.get("pages")
+    servers = pyfuncitem.funcargs.get("servers")
     try:
         result = yield
         if isinstance(reader, Reader):
@@ -70,6 +71,15 @@ def page(request: pytest.FixtureRequest, servers: Servers) -> Reader:
     """Return a reader of the page that the test's marker names."""
     name, *headings = request.node.get_closest_marker("page").args
     return Reader(servers, name, headings)
+
+
+@pytest.fixture
+def pages(request: pytest.FixtureRequest, servers: Servers) -> Reader:
+    """Return one reader for a task that spans several pages. It takes the test's markers from top to bottom."""
+    markers = reversed(list(request.node.iter_markers("page")))
+    first, *others = (Reader(servers, marker.args[0], marker.args[1:]) for marker in markers)
+    first.remaining += [step for reader in others for step in reader.remaining]
+    return first
 
 
 @pytest.fixture

@@ -69,38 +69,39 @@ def _make_n1_outdated(servers: Servers, item: str) -> None:
     _order(servers, item, "n2")
 
 
-@pytest.mark.page("guides/backup.md", "Back up the cluster", "Restore the cluster state", "Check the result")
-def test_restore_starts_from_the_newest_replica(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("guides/backup.md", "Back up the cluster")
+@pytest.mark.page("advanced/cluster-restore.md", "Restore the cluster state", "Check the result")
+def test_restore_starts_from_the_newest_replica(servers: Servers, pages: Reader) -> None:
     _create_groups(servers)
     _wait_redundant(servers)
-    page.run_through("hasys backup")
+    pages.run_through("hasys cluster backup")
     assert servers["n1"].run("stat -c %a /root/shop.backup").output.strip() == "600"
 
     # The backup names n1 as the primary. n1 then misses an order, and never learns of it before the restore.
     servers["n1"].run("systemctl disable hasys-shop-n1 && sync")
     _make_n1_outdated(servers, "mouse")
     servers["n1"].power_on()
-    page.run_through("hasys restore shop.backup")
+    pages.run_through("hasys cluster restore shop.backup")
     _wait_status(servers, "n1", "n2 may have newer data")
-    page.run_through("w# hasys restore --rejoin")
+    pages.run_through("w# hasys cluster restore --rejoin")
     _wait_redundant(servers)
-    page.run_rest()
+    pages.run_rest()
     _expect_orders(servers, "n1", "keyboard", "mouse")
-    assert "nothing to do" in servers["n2"].run("hasys restore --rejoin").output
+    assert "nothing to do" in servers["n2"].run("hasys cluster restore --rejoin").output
 
     # The same file again, after the groups were deleted by mistake.
-    servers["n1"].run("hasys switchover db && hasys delete group db && hasys delete group files")
-    servers.follow("guides/backup.md", "Restore the cluster state")
+    servers["n1"].run("hasys switchover db && hasys config delete group db && hasys config delete group files")
+    servers.follow("advanced/cluster-restore.md", "Restore the cluster state")
     _wait_redundant(servers)
     _expect_orders(servers, "n2", "keyboard", "mouse")
 
 
-@pytest.mark.page("guides/backup.md", "Restore while a server is down", "Restore the CA")
+@pytest.mark.page("advanced/cluster-restore.md", "Restore while a server is down", "Restore the CA")
 def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, page: Reader) -> None:
     _create_groups(servers)
     _wait_redundant(servers)
     n1, n2, w = servers["n1"], servers["n2"], servers["w"]
-    n1.run("cd /root && hasys backup shop.backup && scp -q shop.backup 192.0.2.12:")
+    n1.run("cd /root && hasys cluster backup shop.backup && scp -q shop.backup 192.0.2.12:")
     n2.run("systemctl stop hasys-shop-n2")
     n2.run("systemctl disable hasys-shop-n2")
     servers.type("n2", "reboot")  # The replicas would keep following n1 without the agent.
@@ -110,8 +111,8 @@ def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, 
 
     n2.run("rm -rf /etc/hasys/shop/ca")
     page.run_only("--ca-only")
-    assert servers.type("n2", "hasys restore shop.backup", "y").status == 0
-    w.run("hasys restore --rejoin")
+    assert servers.type("n2", "hasys cluster restore shop.backup", "y").status == 0
+    w.run("hasys cluster restore --rejoin")
     _wait_status(servers, "n2", "hasys failover db --force --accept-loss --to n2")
     _wait_status(servers, "n2", "hasys failover files --force --accept-loss --to n2")
     page.run_rest()
@@ -119,11 +120,11 @@ def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, 
     _order(servers, "mouse", "n2")
 
     n1.power_on()
-    print(n2.run("hasys status; hasys member list").output)
-    n1.run("hasys restore --rejoin")
+    print(n2.run("hasys status; hasys node list").output)
+    n1.run("hasys cluster restore --rejoin")
     _wait_redundant(servers, "n2")
     _expect_orders(servers, "n1", "keyboard", "mouse")
-    servers.wait_success("n1", "hasys quarantine list | grep db/ && hasys quarantine list | grep files/")
+    servers.wait_success("n1", "hasys data quarantine list | grep db/ && hasys data quarantine list | grep files/")
 
     # Every member loses its keys and its log, and n2 is restored from the backup of n1.
     for name in ("n1", "n2", "w"):
@@ -131,23 +132,23 @@ def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, 
         servers[name].run("rm -r /etc/hasys/shop /etc/systemd/system/hasys-* /etc/systemd/system/*/hasys-*")
     for name in ("n1", "n2", "w"):
         servers.type(name, "reboot")
-    print(n2.run("hasys restore /root/shop.backup --yes").output)
-    tokens = n2.run("hasys invite n1 w").output
+    print(n2.run("hasys cluster restore /root/shop.backup --yes").output)
+    tokens = n2.run("hasys node invite n1 w").output
     for name in ("n1", "w"):
         servers[name].run(tokens.partition(f"on {name}:")[2].splitlines()[0])
     _wait_redundant(servers, "n2")
     _expect_orders(servers, "n1", "keyboard", "mouse")
 
 
-@pytest.mark.page("guides/backup.md", "Restore a backup that is older than a member")
+@pytest.mark.page("advanced/cluster-restore.md", "Restore a backup that is older than a member")
 def test_restore_finds_the_newest_replica_on_a_replacement_server(servers: Servers, page: Reader) -> None:
     _create_groups(servers)
     _wait_redundant(servers)
     n2, w = servers["n2"], servers["w"]
-    n2.run("hasys backup shop.backup")
+    n2.run("hasys cluster backup shop.backup")
     _make_n1_outdated(servers, "mouse")
     servers.boot("n4", software=["postgresql"], native_directories=["/srv"])
-    n4, replace = servers["n4"], "hasys member replace n1 n4 --address 192.0.2.15"
+    n4, replace = servers["n4"], "hasys node replace n1 n4 --address 192.0.2.15"
     n4.run(f"mkdir {FILES}")
     n4.run(n2.run(f"{replace} --timeout 1s", check=False).output.partition("on n4:")[2].splitlines()[0])
     n2.run(replace)
@@ -159,11 +160,11 @@ def test_restore_finds_the_newest_replica_on_a_replacement_server(servers: Serve
     n4.run("systemctl stop hasys-shop-n4")
     w.run("systemctl stop hasys-shop-w")
 
-    assert "may have the newest data" in n2.run("hasys restore shop.backup --yes").output
-    w.run("hasys restore --rejoin")
-    page.run_through("hasys restore --rejoin")
-    page.run_through("hasys member include", status=4)
-    assert n2.run("hasys member include n4 files --timeout 10s", check=False).status == 4
+    assert "may have the newest data" in n2.run("hasys cluster restore shop.backup --yes").output
+    w.run("hasys cluster restore --rejoin")
+    page.run_through("hasys cluster restore --rejoin")
+    page.run_through("hasys node include", status=4)
+    assert n2.run("hasys node include n4 files --timeout 10s", check=False).status == 4
     for group in ("db", "files"):
         _wait_status(servers, "n2", f"hasys failover {group} --force --accept-loss --to n4")
     n2.run("hasys failover files --force --accept-loss --to n4")
@@ -172,7 +173,7 @@ def test_restore_finds_the_newest_replica_on_a_replacement_server(servers: Serve
     _expect_orders(servers, "n4", "cable", "keyboard", "mouse")
 
 
-@pytest.mark.page("guides/rebuild-a-replica.md")
+@pytest.mark.page("guides/not-redundant.md")
 def test_rebuild(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", software=["postgresql"], native_directories=["/srv"])
     servers.create_cluster()
@@ -184,8 +185,8 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     n2.run(f"echo '/srv/disk {DATA} none bind' >>/etc/fstab && mount {DATA} && pg_ctlcluster 15 main start")
     n2.run(f"{LOCAL_PSQL} -c \"create table notes as select 'only on n2' as note\"")
     Reader(servers, "tutorial/first-database.md").run_only("hasys new postgresql")
-    _wait_status(servers, "n1", "hasys replica rebuild db n2")
-    refused = n1.run("hasys replica rebuild db n1 --yes", check=False)
+    _wait_status(servers, "n1", "hasys data rebuild db n2")
+    refused = n1.run("hasys data rebuild db n1 --yes", check=False)
     assert (refused.status, "is the primary" in refused.output) == (1, True)
     page.run_rest()
     servers.wait_redundant("db")
@@ -205,7 +206,7 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     n1.run(f"{LOCAL_PSQL} shop -c \"create tablespace fast location '{TABLESPACE}'\" -c '{MOVE_ORDERS}'")
     servers.wait_success("n2", f"ls {TABLESPACE}/PG_15_*/*/*")
     n2.run(f"echo damaged >{DATA}.hasys")
-    n1.run("hasys replica rebuild db n2 --yes")
+    n1.run("hasys data rebuild db n2 --yes")
     servers.wait_redundant("db")
     n2.run(f"test $(readlink {DATA}/pg_wal) = {WAL} && ls {DATA}.quarantine/*/tablespace-*/PG_15_*")
     _cut_power_during_rebuild(servers)
@@ -219,7 +220,7 @@ def _cut_power_during_rebuild(servers: Servers) -> None:
     n2.run(f"mv {BASE_BACKUP} {BASE_BACKUP}.real")
     servers.write("n2", BASE_BACKUP, f'#!/bin/sh\nexec {BASE_BACKUP}.real $(cat /run/options 2>/dev/null) "$@"\n')
     n2.run(f"chmod 755 {BASE_BACKUP} && echo --max-rate=100k >/run/options && sync")
-    n1.run("systemd-run --setenv HOME=/root hasys replica rebuild db n2 --yes")
+    n1.run("systemd-run --setenv HOME=/root hasys data rebuild db n2 --yes")
     servers.wait_success("n2", f"grep -qs 'max-rat[e]' /proc/[0-9]*/cmdline && ls {WAL}/0* {DATA}/backup_label")
     n2.power_off()
     n2.power_on()

@@ -67,11 +67,11 @@ def boot_name_server(servers: Servers) -> None:
     servers.wait_success("n1", f"{DIG} mail.example.com | grep 192.0.2.25")
 
 
-@pytest.mark.page("guides/dns-names.md")
+@pytest.mark.page("advanced/dns-names.md")
 def test_dns_names(servers: Servers, page: Reader) -> None:
     boot_name_server(servers)
     page.run_until("rndc reload")
-    servers.write("ns", "/etc/bind/named.conf.local", read_block("guides/dns-names.md", "update-policy"))
+    servers.write("ns", "/etc/bind/named.conf.local", read_block("advanced/dns-names.md", "update-policy"))
     page.run_through("dig")
     # hasys doctor reads the agent's disk cache, which is written up to a second after a change.
     servers.wait_success("n2", "grep -qF shop.example.com /etc/hasys/shop/n2/data/last-known")
@@ -83,7 +83,7 @@ def test_dns_names(servers: Servers, page: Reader) -> None:
         servers.write(name, "/etc/hasys/write-name", WRITE_NAME)
         servers[name].run("chmod +x /etc/hasys/write-name")
     header = servers["n1"].run("sed '/^spec:/,$d' web-name.yaml").output
-    servers.write("n1", "web-name.yaml", f"{header}\n{read_block('guides/dns-names.md', 'write-name')}")
+    servers.write("n1", "web-name.yaml", f"{header}\n{read_block('advanced/dns-names.md', 'write-name')}")
     run_inline(page, "n1# hasys apply -f web-name.yaml --wait")
     servers.wait_success("n2", "grep -E '^shop.example.com 192.0.2.100 30 n2 0 [0-9]+$' /run/name")
 

@@ -12,7 +12,14 @@ from tests.support.messages import has_message
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-@pytest.mark.page("guides/data-backup.md")
+@pytest.mark.page(
+    "guides/backup.md",
+    "Set up backups",
+    "Check the backups",
+    "Change the schedule and the retention",
+    "Read the backups without hasys",
+    "Turn backups off",
+)
 def test_data_backup(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", software=["mariadb-server"], native_directories=["/var/lib/mysql", "/etc/mysql"])
     servers.create_cluster()

@@ -82,7 +82,14 @@ def test_shared_disk(servers: Servers, page: Reader) -> None:
     old.power_off()
 
 
-@pytest.mark.page("guides/quarantine.md")
+@pytest.mark.page(
+    "guides/split-brain.md",
+    "Recover quarantined data",
+    "Export files",
+    "Read a PostgreSQL database",
+    "Read a DRBD image",
+    "Delete quarantined data",
+)
 def test_quarantine(servers: Servers, page: Reader) -> None:
     n1, n2 = servers["n1"], servers["n2"]
     n2.run(f"{LOCAL_PSQL} -c 'create database shop' -c '\\c shop' -c 'create table orders (item text)'")
@@ -100,11 +107,13 @@ def test_quarantine(servers: Servers, page: Reader) -> None:
     n1.run(f"hasys new directory {FILES} --group files && hasys apply -f files.yaml --wait")
     servers.wait_redundant("files")
     servers.wait_success("n1", "hasys events | grep DataQuarantined")
-    expect_phrases(page, run_inline(servers, "n1", "hasys run n2 -- hasys quarantine list"), "STATE", "Complete")
+    expect_phrases(
+        page, run_inline(servers, "n1", "hasys node exec n2 -- hasys data quarantine list"), "STATE", "Complete"
+    )
 
     page.values["ID"] = _entry_id(servers, "ReplicatedDirectory")
-    assert "ReplicatedDirectory" in page.run_through("hasys quarantine inspect").splitlines()[0]
-    page.run_through("hasys quarantine export")
+    assert "ReplicatedDirectory" in page.run_through("hasys data quarantine inspect").splitlines()[0]
+    page.run_through("hasys data quarantine export")
     exported = n2.run("cat /var/tmp/found/invoice && stat -c '%U %a' /var/tmp/found/invoice").output
     assert exported.splitlines() == ["only on n2", "postgres 640"]
 
@@ -118,27 +127,29 @@ def test_quarantine(servers: Servers, page: Reader) -> None:
     assert "invoice" in page.run_through("ls /mnt")
 
     expect_phrases(page, servers.type("n2", "hasys doctor").output, "quarantine")
-    page.run_through("hasys quarantine delete", answers="y")
-    assert page.values["ID"] not in n2.run("hasys quarantine list").output
+    page.run_through("hasys data quarantine delete", answers="y")
+    assert page.values["ID"] not in n2.run("hasys data quarantine list").output
     n2.run(f"test ! -e /var/lib/postgresql/15/main.quarantine/{page.values['ID']}")
 
 
-@pytest.mark.page("guides/drills.md")
+@pytest.mark.page(
+    "guides/test-failover.md", "Test a failover without downtime (drill)", "Query a copy of the data", "Schedule drills"
+)
 def test_drills(servers: Servers, page: Reader) -> None:
     servers.create_web()
     servers.follow("guides/monitors.md", "Add a monitor")
     before = servers.wait_redundant("web")
-    report = page.run_through("hasys drill")
+    report = page.run_through("hasys doctor drill")
     expect_phrases(page, report, "RESULT AFTER REASON", "page Monitor Ok", "web started on n2 in")
     expect_phrases(page, run_inline(servers, "n1", "hasys status"), "last drill passed on n2")
 
     page.run_through("--for")
     assert "Hello from n2" in page.run_through("--exec")
 
-    page.run_through("hasys apply")
-    assert "168h" in servers["n1"].run("hasys get group web -o yaml").output
+    page.run_through("drill.every")
+    assert "168h" in servers["n1"].run("hasys config get group web -o yaml").output
     page.run_rest()
-    assert "168h" not in servers["n1"].run("hasys get group web -o yaml").output
+    assert "168h" not in servers["n1"].run("hasys config get group web -o yaml").output
     assert servers.wait_redundant("web")["epoch"] == before["epoch"]
     assert servers.get("http://192.0.2.100:8080/") == "Hello from n1"
 

@@ -29,7 +29,7 @@ REPORT_SECONDS = 60
 
 def _severities(servers: Servers, group: str) -> dict[str, str]:
     """Return the severity of each difference by its key."""
-    response = json.loads(servers["n1"].run(f"hasys diff {group} --json").output)
+    response = json.loads(servers["n1"].run(f"hasys doctor diff {group} --json").output)
     return {item["key"]: item["severity"] for item in response["differences"]}
 
 
@@ -37,7 +37,13 @@ def _wait_for_keys(servers: Servers, count: int) -> None:
     until(lambda: len(_severities(servers, "crm")) == count, REPORT_SECONDS, f"{count} differences", every=2)
 
 
-@pytest.mark.page("guides/differences.md")
+@pytest.mark.page(
+    "guides/test-failover.md",
+    "Find differences between the servers",
+    "Move a group in spite of a difference",
+    "Make the Standby equal to the Active",
+    "Accept a difference",
+)
 def test_differences(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", software=["mariadb-server"], native_directories=("/var/lib", "/etc/mysql"))
     servers.create_cluster()
@@ -45,13 +51,13 @@ def test_differences(servers: Servers, page: Reader) -> None:
     servers["n1"].run("systemctl restart mariadb")
     run_inline(servers, "n1", "hasys protect mariadb --group crm --address 192.0.2.125 --yes")
     servers.wait_redundant("crm")
-    print(servers.wait_success("n1", "hasys diff crm | grep 'no differences'"))
+    print(servers.wait_success("n1", "hasys doctor diff crm | grep 'no differences'"))
 
     page.run_through("n1# systemctl daemon-reload")
     _wait_for_keys(servers, 2)
     assert "not redundant" in run_inline(servers, "n1", "hasys status")
     assert "StandbyDiffers" in run_inline(servers, "n1", "hasys events crm")
-    run_inline(servers, "n1", "LANG=ko_KR.UTF-8 hasys diff crm")
+    run_inline(servers, "n1", "LANG=ko_KR.UTF-8 hasys doctor diff crm")
     page.run_through("hasys switchover", status=1, answers="n\n")
     assert group_of(servers.status("n1"), "crm")["active"] == "n1"
 
@@ -62,7 +68,7 @@ def test_differences(servers: Servers, page: Reader) -> None:
     page.run_rest()
 
     unattended = servers["n1"].run("hasys switchover crm </dev/null 2>&1").output
-    assert "hasys diff crm" in unattended
+    assert "hasys doctor diff crm" in unattended
     assert group_of(servers.status("n1"), "crm")["active"] == "n2"
 
 
@@ -113,7 +119,7 @@ def _wait_for_reports(servers: Servers, planted: Sequence[Planted]) -> dict[Plan
                     found[item] = severity
                     print(f"{elapsed:5.1f} s  {severity:8}  {item.name}")
     for group in GROUPS:
-        run_inline(servers, "n1", f"hasys diff {group}")
+        run_inline(servers, "n1", f"hasys doctor diff {group}")
     return found
 
 
@@ -124,7 +130,7 @@ def test_identical_servers_report_nothing_and_planted_differences_are_reported(s
     _install_services(servers)
 
     def is_compared(group: str) -> bool:
-        response = json.loads(servers["n1"].run(f"hasys diff {group} --json").output)
+        response = json.loads(servers["n1"].run(f"hasys doctor diff {group} --json").output)
         return bool(response["compared"] and not response["unreported"])
 
     for group in GROUPS:

@@ -13,7 +13,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 PRIMARY_SITE = ("n1", "n2", "w")
 PRIMARY_URL, REMOTE_URL = "http://192.0.2.100:8080/", "http://198.51.100.100:8080/"
 FILES = "/srv/files"
-MODULE_SECTION = "Add a remote site to a protected service"
 EXISTING_DATA = """
 create database shop; create table shop.orders (item varchar(20)); insert into shop.orders values ('keyboard');
 create user app identified by 'secret'; grant all on shop.* to app
@@ -22,7 +21,7 @@ create user app identified by 'secret'; grant all on shop.* to app
 
 @pytest.mark.page("guides/disaster-recovery.md")
 def test_disaster_recovery(servers: Servers, page: Reader) -> None:
-    page.remaining = [step for step in page.remaining if step.heading != MODULE_SECTION]  # It has its own test.
+    page.remaining = [step for step in page.remaining if "include dr1 crm" not in step.text]  # It has its own test.
     servers.boot("n1", "n2", "dr1", native_directories=[FILES])
     servers.create_cluster()
     servers.create_web()
@@ -30,14 +29,14 @@ def test_disaster_recovery(servers: Servers, page: Reader) -> None:
     _add_site(servers, page)
     _move_as_planned(servers, page)
     _lose_primary_site_and_return(servers, page)
-    run_inline(servers, "n1", "hasys delete group files")
+    run_inline(servers, "n1", "hasys config delete group files")
     _resolve_split_brain(servers, page)
     _restart_primary_site_without_wan_link(servers, page)
     _lose_remote_site_during_move(servers, page)
     _remove_site(servers, page)
 
 
-@pytest.mark.page("guides/disaster-recovery.md", "Add a remote site to a protected service")
+@pytest.mark.page("guides/disaster-recovery.md", "Add a remote site")
 def test_group_from_a_module(servers: Servers, page: Reader) -> None:
     def query(address: str, statement: str) -> list[str]:
         return servers["n2"].run(f'mariadb -h {address} -u app -psecret -N shop -e "{statement}"').output.split()
@@ -50,13 +49,13 @@ def test_group_from_a_module(servers: Servers, page: Reader) -> None:
     servers.follow("guides/protect-a-service.md", "Protect the service")
     servers.wait_redundant("crm")
 
-    Reader(servers, "guides/disaster-recovery.md", ["Add a remote site"]).run_through("hasys join")
-    expect_phrases(page, run_inline(servers, "n1", "hasys member include dr1 crm", status=1), "--site-address busan=")
+    page.run_through("hasys join")
+    expect_phrases(page, run_inline(servers, "n1", "hasys node include dr1 crm", status=1), "--site-address busan=")
     servers["dr1"].run("! getent passwd mysql")
     page.run_rest()
     run_inline(servers, "n1", "hasys module upgrade crm --yes")
     _wait_until_all_ready(servers, "n1")
-    _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
+    _wait_for_replicas(servers, "n1", "n2 InSync", "dr1 Following")
 
     query(primary, "insert into orders values ('mouse')")
     run_inline(servers, "n1", "hasys switchover crm --to dr1")
@@ -76,7 +75,7 @@ def _wait_until_all_ready(servers: Servers, machine: str) -> None:
 
 def _wait_for_replicas(servers: Servers, machine: str, *replicas: str) -> None:
     for replica in replicas:
-        servers.wait_success(machine, f"hasys directory status | tr -s ' ' | grep '{replica}'")
+        servers.wait_success(machine, f"hasys data status | tr -s ' ' | grep '{replica}'")
 
 
 def _expect_served_by(servers: Servers, name: str) -> None:
@@ -97,14 +96,15 @@ def _power_on_primary_site(servers: Servers) -> None:
 
 def _add_site(servers: Servers, page: Reader) -> None:
     """Add dr1, and also a replicated directory, so that the later steps have data to keep or to lose."""
-    page.run_through("hasys site checklist")
+    servers["n1"].run("cp web.yaml one-site.yaml")
+    page.run_through("hasys apply")
     expect_phrases(page, servers["n1"].run("cat checklist.txt").output, "Kim, 010-1234-5678", "dr1")
     servers.write("n1", f"{FILES}/first", "written on n1")
     run_inline(servers, "n1", f"hasys new directory {FILES} --group files && hasys apply -f files.yaml --wait")
     _wait_until_all_ready(servers, "n1")
-    _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
-    page.run_through("hasys what-if")
-    run_inline(servers, "n1", "hasys directory status")
+    _wait_for_replicas(servers, "n1", "n2 InSync", "dr1 Following")
+    page.run_through("hasys doctor what-if")
+    run_inline(servers, "n1", "hasys data status")
 
 
 def _move_as_planned(servers: Servers, page: Reader) -> None:
@@ -114,20 +114,20 @@ def _move_as_planned(servers: Servers, page: Reader) -> None:
     _expect_served_by(servers, "n1")
 
     servers.write("n1", f"{FILES}/second", "written on n1")
-    page.run_through("hasys site move busan", answers="y")
+    page.run_through("hasys cluster site move busan", answers="y")
     page.run_through("hasys status")
     _expect_served_by(servers, "dr1")
     servers["dr1"].run(f"test -s {FILES}/second && echo 'written on dr1' >{FILES}/third")
     _wait_until_all_ready(servers, "dr1")
     _wait_for_replicas(servers, "dr1", "n1 Following", "n2 Following")
-    page.run_through("hasys site move n1", answers="y")
+    page.run_through("hasys cluster site move n1", answers="y")
     _expect_served_by(servers, "n1")
     servers["n1"].run(f"test -s {FILES}/third")
 
 
 def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
     _wait_until_all_ready(servers, "n1")
-    _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
+    _wait_for_replicas(servers, "n1", "n2 InSync", "dr1 Following")
     servers.write("n1", f"{FILES}/sent", "written on n1")
     servers.wait_success("dr1", f"test -s {FILES}/sent")
     servers.lab.partition(PRIMARY_SITE, ["dr1"])
@@ -136,7 +136,7 @@ def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
     servers.lab.heal()
 
     page.run_through("hasys status")
-    refusal = page.run_through("hasys site recover", status=1)
+    refusal = page.run_through("hasys cluster site recover", status=1)
     expect_phrases(page, refusal, "this site can take over after 10m without contact")
     takeover = page.run_through("--others-are-off", answers="y")
     expect_phrases(page, takeover, "files starts here; loses all writes after", "UTC (n1's clock)")
@@ -148,8 +148,8 @@ def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
     _power_on_primary_site(servers)
     _wait_until_all_ready(servers, "dr1")
     _wait_for_replicas(servers, "dr1", "n1 Following", "n2 Following")
-    expect_phrases(page, page.run_through("n1# hasys quarantine list"), "files/files-data")
-    page.run_through("hasys site move n1", answers="y")
+    expect_phrases(page, page.run_through("n1# hasys data quarantine list"), "files/files-data")
+    page.run_through("hasys cluster site move n1", answers="y")
     page.run_through("hasys status")
     _expect_served_by(servers, "n1")
     assert servers["n1"].run(f"ls {FILES}").output.split() == ["first", "second", "sent", "third"]
@@ -159,11 +159,11 @@ def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
 def _resolve_split_brain(servers: Servers, page: Reader) -> None:
     servers.lab.partition(PRIMARY_SITE, ["dr1"])
     servers.wait_success("n1", "hasys status | grep '^dr1 ' | grep -vw Ready")
-    run_inline(servers, "dr1", "hasys site recover --others-are-off --yes")
+    run_inline(servers, "dr1", "hasys cluster site recover --others-are-off --yes")
     servers.wait_page(REMOTE_URL, "Hello from dr1")
     servers.lab.heal()
     servers.wait_success("n1", "hasys status | grep 'dr1 has taken over and is also serving'")
-    page.run_through("hasys site yield", answers="y")
+    page.run_through("hasys cluster site yield", answers="y")
     _wait_until_all_ready(servers, "n1")
     _expect_served_by(servers, "n1")
 
@@ -174,7 +174,7 @@ def _restart_primary_site_without_wan_link(servers: Servers, page: Reader) -> No
     _power_on_primary_site(servers)
     servers.wait_success("n1", "hasys status | grep 'dr1 may have taken over and cannot be reached'")
     assert servers.get(PRIMARY_URL) == ""
-    page.run_through("hasys site confirm", answers="y")
+    page.run_through("hasys cluster site confirm", answers="y")
     servers.wait_page(PRIMARY_URL, "Hello from")
     servers.lab.heal()
     _wait_until_all_ready(servers, "n1")
@@ -192,6 +192,7 @@ def _lose_remote_site_during_move(servers: Servers, page: Reader) -> None:
 
 
 def _remove_site(servers: Servers, page: Reader) -> None:
+    servers["n1"].run("cp one-site.yaml web.yaml")
     page.run_rest()
     assert [node["name"] for node in servers.status()["nodes"]] == list(PRIMARY_SITE)
     servers.wait_page(PRIMARY_URL, "Hello from")

@@ -84,7 +84,7 @@ def count_keys(servers: Servers, files: CertificateFiles) -> int:
     return len(servers.lab.client.run("etcdctl", f"--endpoints=https://{ETCD_ADDRESSES[0]}:2379", *tls, *query).split())
 
 
-@pytest.mark.page("guides/etcd.md", "Create a cluster that uses etcd", "Check the result", "Restore a backup")
+@pytest.mark.page("advanced/etcd.md", "Create a cluster that uses etcd", "Check the result", "Restore a backup")
 def test_create_and_restore(servers: Servers, page: Reader, client_files: CertificateFiles) -> None:
     servers.boot("n1", "n2", software=["etcd-client"])
     copy_tls_files(servers, "n1", client_files)
@@ -92,11 +92,11 @@ def test_create_and_restore(servers: Servers, page: Reader, client_files: Certif
     assert count_keys(servers, client_files)
 
     servers.create_web()
-    servers["n1"].run("hasys backup shop.backup && hasys delete group web")
+    servers["n1"].run("hasys cluster backup shop.backup && hasys config delete group web")
     assert servers.get(WEB) == ""
     page.values["ID"] = yaml.safe_load(servers["n1"].run("cat /etc/hasys/shop/n1/node.yaml").output)["clusterId"]
     page.run_until("etcdctl")
-    refused = servers["n1"].run("hasys restore shop.backup --config /etc/hasys/shop/n1/node.yaml", check=False)
+    refused = servers["n1"].run("hasys cluster restore shop.backup --config /etc/hasys/shop/n1/node.yaml", check=False)
     assert refused.status != 0
     assert f"/hasys/{page.values['ID']}/" in refused.output
     page.run_rest()
@@ -113,9 +113,9 @@ def migrate(servers: ServersWithTerminals, page: Reader) -> None:
     probe.wait_answer(10)
     start = time.monotonic()
 
-    page.run_through("hasys restore")
+    page.run_through("hasys cluster restore")
     servers.press_ctrl_c()
-    servers.wait_success("n1", "hasys member list")
+    servers.wait_success("n1", "hasys node list")
     page.run_rest()
 
     assert servers.wait_redundant("web")["active"] == active
@@ -123,11 +123,11 @@ def migrate(servers: ServersWithTerminals, page: Reader) -> None:
     assert probe.outage(start, time.monotonic() - 1).lost == 0
 
 
-@pytest.mark.page("guides/etcd.md", "Migrate a cluster to etcd")
+@pytest.mark.page("advanced/etcd.md", "Migrate a cluster to etcd")
 def test_migrate_to_etcd_and_back(servers: ServersWithTerminals, page: Reader, client_files: CertificateFiles) -> None:
     servers.create_cluster()
     servers.create_web()
-    (section,) = re.findall(r"```yaml\n(.*?) *```", (DOCS / "guides/etcd.md").read_text(), re.DOTALL)
+    (section,) = re.findall(r"```yaml\n(.*?) *```", (DOCS / "advanced/etcd.md").read_text(), re.DOTALL)
     for name in MEMBERS:
         directory = f"/etc/hasys/shop/{name}"
         copy_tls_files(servers, name, client_files, f"{directory}/etcd-")
@@ -138,7 +138,7 @@ def test_migrate_to_etcd_and_back(servers: ServersWithTerminals, page: Reader, c
 
     for name in MEMBERS:
         servers[name].run(f"cd /etc/hasys/shop/{name}; cp node.yaml.old node.yaml.new")
-    back = Reader(servers, "guides/etcd.md", ["Migrate a cluster to etcd"])
+    back = Reader(servers, "advanced/etcd.md", ["Migrate a cluster to etcd"])
     migrate(servers, back)
     back.assert_finished()
     servers.lab.client.kill("etcd")

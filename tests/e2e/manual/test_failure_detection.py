@@ -11,7 +11,7 @@ from tests.e2e.manual.servers import Servers
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-@pytest.mark.page("guides/failure-detection.md")
+@pytest.mark.page("guides/networks.md", "Set the heartbeat interval and the failure detection time")
 def test_failure_detection(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", "w")
     commands = re.findall(r"hasys join \S{20,}", page.run_through("hasys init"))

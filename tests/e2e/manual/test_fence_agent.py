@@ -11,28 +11,27 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 WEB = "http://192.0.2.100:8080/"
 
 
-@pytest.mark.page(
-    "guides/fencing.md", "Set up a fence agent", "Remove the fence agent", "Find out why a node was reset"
-)
-def test_fence_agent(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("advanced/fence-agents.md")
+@pytest.mark.page("guides/platforms.md", "Find out why a node was reset")
+def test_fence_agent(servers: Servers, pages: Reader) -> None:
     servers.create_cluster()
     servers.create_web()
     with management_board(servers, "n1", "change-me") as board:
-        page.run_through("apt install")
+        pages.run_through("apt install")
         board.replace_ipmitool("n2")
-        page.run_until("| fence_ipmilan")
-        check_board = page.remaining[0].text
-        page.run_through("hasys apply")
+        pages.run_until("| fence_ipmilan")
+        check_board = pages.remaining[0].text
+        pages.run_through("hasys apply")
         assert board.actions == []
 
         servers["n1"].machine.drop()
         servers.wait_page(WEB, "Hello from n2")
         assert board.actions == ["off", "on"], "the group waits for the fence"
-        assert {"FenceStarted", "NodeFenced"} <= set(page.run_through("--reason NodeFenced").split())
+        assert {"FenceStarted", "NodeFenced"} <= set(pages.run_through("--reason NodeFenced").split())
         servers.lab.heal()
         assert servers.wait_redundant("web", "n2")["active"] == "n2"
         servers.wait_success("n1", "hasys events --reason GuardFenced | grep web")
-        assert "web" in page.run_only("--reason GuardFenced")
+        assert "web" in pages.run_only("--reason GuardFenced")
 
         servers["n2"].run("hasys switchover web --to n1")
         servers.wait_redundant("web")
@@ -48,7 +47,7 @@ def test_fence_agent(servers: Servers, page: Reader) -> None:
         servers["n1"].power_on()
         servers.wait_redundant("web")
 
-        page.run_rest()
+        pages.run_rest()
         servers["n2"].run("hasys switchover web --to n1")
         servers.wait_redundant("web")
         servers["n1"].power_off()

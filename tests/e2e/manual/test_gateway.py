@@ -11,7 +11,7 @@ from tests.support.lab.router import Router
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-@pytest.mark.page("guides/gateway.md", "Create the cluster", "Check the result")
+@pytest.mark.page("guides/two-servers.md", "Create a cluster that uses the router")
 def test_gateway_policy(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2")
     Router(servers.lab).machine.run("ip", "addr", "add", "192.0.2.254/24", "dev", "eth0")
@@ -21,9 +21,9 @@ def test_gateway_policy(servers: Servers, page: Reader) -> None:
     assert "192.0.2.254" in page.run_rest()
     servers.follow("tutorial/first-cluster.md", "Start a web server")
     servers.wait_redundant("web")
-    run_inline(page, "n2# hasys what-if", "policy gateway assumes")
+    run_inline(page, "n2# hasys doctor what-if", "policy gateway assumes")
 
-    servers.write("n1", "/root/echoes.nft", read_block("guides/gateway.md", "table ip echoes"))
+    servers.write("n1", "/root/echoes.nft", read_block("reference/two-node-policies.md", "table ip echoes"))
     servers["n1"].run("nft -f /root/echoes.nft")
     run_inline(page, "n1# hasys doctor", "192.0.2.254")
 

@@ -78,9 +78,9 @@ def test_monitors(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n1"
 
 
-@pytest.mark.page("guides/failover-policies.md")
+@pytest.mark.page("guides/change-settings.md")
 def test_failover_policies(servers: Servers, page: Reader) -> None:
-    page.run_through("apply -f manual.yaml")
+    page.run_through("mode=Manual")
     servers["n1"].power_off()
     servers.wait_success("n2", "hasys status | grep Blocked")
     assert servers.get(WEB) == ""
@@ -89,7 +89,7 @@ def test_failover_policies(servers: Servers, page: Reader) -> None:
     servers["n1"].power_on()
     servers.wait_redundant("web")
 
-    assert "passed" in page.run_through("hasys try may-serve")
+    assert "passed" in page.run_through("hasys doctor monitor may-serve")
     servers["n1"].run("touch /etc/no-failover")
     servers.wait_success("n1", "hasys status | grep 'may-serve.*Failed'")
     run_inline(page, "n1# hasys switchover web", "may-serve", status=1)
@@ -97,12 +97,12 @@ def test_failover_policies(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n1"
     servers["n1"].run("rm /etc/no-failover")
 
-    page.run_through("apply -f limit.yaml")
-    run_inline(page, "n1# hasys get group web -o yaml", "failovers: 3")
-    page.run_through("apply -f failback.yaml")
-    run_inline(page, "n1# hasys get group web -o yaml", "failback:")
+    page.run_through("failover.limit")
+    run_inline(page, "n1# hasys config get group web -o yaml", "failovers: 3")
+    page.run_through("failover.failback")
+    run_inline(page, "n1# hasys config get group web -o yaml", "failback:")
 
-    page.run_through("apply -f reboot.yaml")
+    page.run_through("rebootFailedNode=true")
     assert servers.wait_redundant("web")["active"] == "n1"
     servers["n1"].run(f"mv /srv/tutorial /srv/broken && kill {WEB_SERVER_PID}")
     servers.wait_page(WEB, "Hello from n2")
@@ -113,9 +113,10 @@ def test_failover_policies(servers: Servers, page: Reader) -> None:
     servers.wait_success("n1", "hasys retry web")
     servers.wait_redundant("web")
 
-    assert "rebootFailedNode: true" in page.run_through("hasys get group")
+    assert "rebootFailedNode: true" in servers["n1"].run("hasys config get group web -o yaml").output
+    assert "rebootFailedNode" in page.run_through("hasys config show")
     page.run_rest()
-    assert "rebootFailedNode: false" in servers["n1"].run("hasys get group web -o yaml").output
+    assert "rebootFailedNode: false" in servers["n1"].run("hasys config get group web -o yaml").output
     assert servers.get(WEB) == "Hello from n2"
 
 
@@ -133,22 +134,29 @@ def test_group_placement(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n2"
 
 
-@pytest.mark.page("guides/networks.md")
+@pytest.mark.page(
+    "guides/networks.md",
+    "Check the heartbeat networks",
+    "When a cable, a switch or the gateway fails",
+    "Reload or save the firewall",
+)
 def test_networks(servers: Servers, page: Reader) -> None:
-    assert page.run_through("hasys networks").count("healthy") == 3
-    assert "n2" in page.run_through("hasys what-if")
+    assert page.run_through("hasys doctor networks").count("healthy") == 3
+    assert "n2" in page.run_through("hasys doctor what-if")
     servers["n1"].machine.cable(False)
     try:
         servers.wait_page(WEB, "Hello from n2")
-        print(servers.wait_success("n2", "hasys networks | grep 'n1 - n2.*no response'"))
+        print(servers.wait_success("n2", "hasys doctor networks | grep 'n1 - n2.*no response'"))
     finally:
         servers["n1"].machine.cable(True)
     servers.wait_redundant("web")
     page.run_through("hasys events")
     run_inline(page, "n1# hasys events --reason NodeLost", "n1")
 
-    assert "gateway: Ignore" in page.run_through("hasys get group")
-    run_inline(page, "n1# sed -i /network:/d web-group.yaml && hasys apply -f web-group.yaml", "configured")
+    page.run_through("network.gateway")
+    run_inline(page, "n1# hasys config get group web -o yaml", "gateway: Ignore")
+    run_inline(page, "n1# hasys config unset web network.gateway")
+    assert "gateway: Ignore" not in servers["n1"].run("hasys config get group web -o yaml").output
     run_inline(page, "n1# hasys switchover web --to n1")
 
     servers["n1"].run(f"nft '{FIREWALL}'")

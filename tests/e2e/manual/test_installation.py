@@ -79,7 +79,7 @@ def test_mistyped_address_is_reported_and_undone(servers: Servers, page: Reader)
 
 
 @pytest.mark.page("guides/uninstall.md", "Remove a pip installation")
-@pytest.mark.page("guides/upgrade.md", "Upgrade a pip installation")
+@pytest.mark.page("advanced/upgrade-and-rollback.md", "Upgrade a pip installation")
 @pytest.mark.page("guides/install.md", "With pip", "Distribute the keys without tokens")
 def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tmp_path: Path) -> None:
     wheel = max(servers.images.package.parent.glob("hasys-*.whl"), key=lambda path: path.stat().st_mtime)
@@ -97,7 +97,7 @@ def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tm
 
     (root / "root" / wheel.name).unlink()
     shutil.copy(later_wheel(wheel, tmp_path), root / "root")
-    upgrade = Reader(servers, "guides/upgrade.md", ["Upgrade a pip installation"])
+    upgrade = Reader(servers, "advanced/upgrade-and-rollback.md", ["Upgrade a pip installation"])
     upgrade.run_through("pip install")
     assert run(servers, "n1", "hasys upgrade --dry-run").count("would be restarted") == 3
     assert versions(servers)["n1"] != LATER_VERSION
@@ -116,14 +116,11 @@ def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tm
     servers["n1"].run("! pgrep -f '/opt/hasy[s]'")
 
 
+@pytest.mark.page("guides/maintenance.md", "Upgrade hasys")
 @pytest.mark.page(
-    "guides/upgrade.md",
-    "Upgrade the package",
-    "Check the result",
-    "Finish an upgrade that stopped",
-    "Restart the nodes one at a time",
+    "advanced/upgrade-and-rollback.md", "Finish an upgrade that stopped", "Restart the nodes one at a time"
 )
-def test_rolling_upgrade(servers: Servers, page: Reader) -> None:
+def test_rolling_upgrade(servers: Servers, pages: Reader) -> None:
     package = later_package(servers.images.package)
     servers.create_cluster()
     lengthen_lease(servers["n1"].machine, "shop", *ROOT_SHELL[:-2], "hasys")
@@ -136,14 +133,14 @@ def test_rolling_upgrade(servers: Servers, page: Reader) -> None:
     probe.wait_answer(10)
     start = time.monotonic()
 
-    assert "w: store restarted" in page.run_through("w# apt install")
-    page.run_through("n1# apt install")
+    assert "w: store restarted" in pages.run_through("w# apt install")
+    pages.run_through("n1# apt install")
     servers.wait_redundant("web")
-    page.run_through("hasys events")
+    pages.run_through("hasys events")
     assert versions(servers) == {"n1": LATER_VERSION, "n2": LATER_VERSION, "w": ""}
     servers["n2"].run("grep Edited /etc/hasys/shop/n2/*.changed")
-    assert has_message(run(servers, "n1", "hasys upgrade"), "renew.up_to_date", node="n1")
-    page.run_through("hasys renew")
+    assert has_message(run(servers, "n1", "hasys node upgrade"), "renew.up_to_date", node="n1")
+    pages.run_through("hasys renew")
     outage = probe.outage(start, time.monotonic() - 1)
     assert outage.asked
     assert outage.lost == 0
@@ -151,9 +148,9 @@ def test_rolling_upgrade(servers: Servers, page: Reader) -> None:
 
     for name in ("w", "n2", "n1"):
         servers.wait_redundant("web")
-        page.run_through(f"{name}# systemctl restart")
+        pages.run_through(f"{name}# systemctl restart")
     assert servers.wait_redundant("web")["active"] == "n2"
-    page.run_rest()
+    pages.run_rest()
 
     servers["w"].run("rm hasys_*.deb")
     shutil.copy(servers.images.package, servers["w"].machine.root / "root")
@@ -176,7 +173,7 @@ def test_uninstall(servers: Servers, page: Reader) -> None:
     create_orders(servers)
     servers.boot("n3")
     create_page(servers, "n3")
-    member = Reader(servers, "guides/members.md", ["Add a server"])
+    member = Reader(servers, "guides/servers.md", ["Add a server"])
     member.run_through("hasys join")
     servers["n1"].run("sed -i 's/priority: 50}/&, {name: n3}/' web.yaml && hasys apply -f web.yaml")
     wait_state(servers, "n3", "Ready")

@@ -16,7 +16,7 @@ GROUP = """\
 PING = "ping -c 1 -W 5 192.0.2.100"
 
 
-@pytest.mark.page("guides/large-clusters.md")
+@pytest.mark.page("advanced/large-clusters.md")
 def test_large_cluster(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", "n3", "n4")
     page.run_through("hasys apply -f timing.yaml")
@@ -32,5 +32,5 @@ def test_large_cluster(servers: Servers, page: Reader) -> None:
     assert shown["spec"]["timing"]["ttl"] == wanted["ttl"]
 
     servers["n1"].run("sed -i '/^  timing:/,$d' timing.yaml && hasys apply -f timing.yaml")
-    assert "ttl: 5s" in servers["n1"].run("hasys get cluster -o yaml").output
+    assert "ttl: 5s" in servers["n1"].run("hasys config get cluster -o yaml").output
     servers["n2"].run(PING)

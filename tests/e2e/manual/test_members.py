@@ -40,10 +40,10 @@ WantedBy=multi-user.target
 
 
 class RecordingServers(Servers):
-    """Records the screen of ``hasys member replace``, which prints a token and then waits until it is used."""
+    """Records the screen of ``hasys node replace``, which prints a token and then waits until it is used."""
 
     def type(self, machine: str, command: str, answers: str | None = None) -> CommandResult:
-        if command.startswith("hasys member replace"):
+        if command.startswith("hasys node replace"):
             command = f"script --quiet --return --flush --command {shlex.quote(command)} {SCREEN}"
         return super().type(machine, command, answers)
 
@@ -58,63 +58,72 @@ def replace_in_two_terminals(servers: Servers, page: Reader, new: str) -> str:
     """Take the page's next replacement on n2 and the join that it waits for, and return the replacement's output."""
     servers["n2"].run(f"rm -f {SCREEN}")
     with ThreadPoolExecutor() as second_terminal:
-        replacement = second_terminal.submit(page.run_through, "hasys member replace")
+        replacement = second_terminal.submit(page.run_through, "hasys node replace")
         page.outputs.append(servers.wait_success("n2", f"grep 'hasys join' {SCREEN}"))
         page.run_through(f"{new}# hasys join")
         return replacement.result()
 
 
-@pytest.mark.page("guides/members.md")
-def test_members(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("advanced/members.md", "Roles and states")
+@pytest.mark.page("guides/servers.md", "Add a server", "Remove a server")
+@pytest.mark.page("advanced/members.md", "Add an observer", "Remove a witness, an observer or a failed server")
+@pytest.mark.page("guides/servers.md", "Replace a server in a cluster with a witness")
+@pytest.mark.page(
+    "advanced/members.md",
+    "If the old server returns",
+    "Reinstall a member that lost its disk",
+    "Change the address of a member",
+)
+def test_members(servers: Servers, pages: Reader) -> None:
     servers.create_cluster()
     servers.create_web()
     servers.boot("n3", "n4")
     create_page(servers, "n3")
     create_page(servers, "n4")
 
-    assert "warning" in page.run_through("hasys member add")
-    assert "hasys member include n3" in page.run_through("hasys join")
+    assert "warning" in pages.run_through("hasys node add")
+    assert "hasys node include n3" in pages.run_through("hasys join")
     wait_voting(servers, "n1", "n2", "n3", "w")
-    page.run_through("hasys member include")
+    pages.run_through("hasys node include")
     run(servers, "n1", "hasys switchover web --to n3")
     servers.wait_page(WEB, "Hello from n3")
 
-    page.run_through("hasys leave", answers="y")
+    pages.run_through("hasys node leave", answers="y")
     servers.wait_page(WEB, "Hello from n1")
     wait_voting(servers, "n1", "n2", "w")
     servers["n3"].run("test ! -e /etc/hasys/shop")
 
-    page.run_through("hasys join")
+    pages.run_through("hasys join")
     servers["n3"].run("test ! -e /etc/hasys/shop/ca")
-    run(servers, "n1", "hasys member include n3 web")
+    run(servers, "n1", "hasys node include n3 web")
     run(servers, "n1", "hasys switchover web --to n3")
     servers.wait_page(WEB, "Hello from n3")
-    run(servers, "n3", "hasys leave --yes", status=1)
-    page.run_through("n3# hasys leave", answers="y")
+    run(servers, "n3", "hasys node leave --yes", status=1)
+    pages.run_through("n3# hasys node leave", answers="y")
     servers["n3"].run("test ! -e /etc/hasys/shop")
     servers.wait_page(WEB, "Hello from n1")
 
     servers["n1"].power_off()
     servers.wait_page(WEB, "Hello from n2")
-    assert "replaced n1 with n4" in replace_in_two_terminals(servers, page, "n4")
+    assert "replaced n1 with n4" in replace_in_two_terminals(servers, pages, "n4")
     assert servers.status("n2")["groups"][0]["redundant"]
     for name in ("n2", "n4", "w"):
         servers.wait_success(name, "cd /etc/hasys/shop/client; grep -F .15: client.yaml && ! grep -F .11: client.yaml")
     servers["n1"].power_on()
     servers.wait_success("n1", "journalctl -b | grep 'no longer a member'")
     servers.wait_page(WEB, "Hello from n2")
-    page.run_through("n1# hasys leave", answers="y")
-    page.run_through("rm -r")
+    pages.run_through("n1# hasys node leave", answers="y")
+    pages.run_through("rm -r")
 
-    run(servers, "n2", "hasys invite n4", status=1)
+    run(servers, "n2", "hasys node invite n4", status=1)
     reinstall(servers, "n4")
     wait_state(servers, "n4", "Lost", "n2")
-    assert "replaced n4 with n4" in replace_in_two_terminals(servers, page, "n4")
+    assert "replaced n4 with n4" in replace_in_two_terminals(servers, pages, "n4")
     servers.wait_redundant("web", "n2")
     run(servers, "n2", "hasys switchover web --to n4")
     servers.wait_page(WEB, "Hello from n4")
 
-    change_address(servers, page)
+    change_address(servers, pages)
     move_member(servers)
 
 
@@ -133,16 +142,16 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
     servers.write("n1", "/etc/mysql/mariadb.conf.d/90-clients.cnf", "[mysqld]\nbind-address = 0.0.0.0\n")
     run(servers, "n1", "systemctl restart mariadb")
     run(servers, "n1", "mariadb -e 'create database crm; create table crm.names select 42 as id'")
-    run(servers, "n1", "hasys module install mariadb --group crm --set address=192.0.2.125/24 --yes")
+    run(servers, "n1", "hasys protect --module mariadb --group crm --set address=192.0.2.125/24 --yes")
     servers.wait_redundant("crm")
 
     # The new server first lacks PostgreSQL, and then has another configuration.
     boot("n4")
     servers["n4"].run(f"echo PGTZ=Japan >>{ENVIRONMENT} && mv /etc/postgresql /etc/postgresql.off")
-    command = "hasys member replace n1 n4 --address 192.0.2.15"
+    command = "hasys node replace n1 n4 --address 192.0.2.15"
     run(servers, "n4", join_command(run(servers, "n2", f"{command} --timeout 1s", status=4), "n4"))
     assert "install postgresql-15" in refusal(servers, "n2", f"{command} </dev/null")  # Nobody confirms the plan.
-    assert "n4" not in servers["n2"].run("hasys get groups -o yaml").output
+    assert "n4" not in servers["n2"].run("hasys config get groups -o yaml").output
     servers["n4"].run("systemctl is-active mariadb && mv /etc/postgresql.off /etc/postgresql")
     assert "db may not work on n4" in " ".join(run(servers, "n2", f"{command} --timeout 20s", status=4).split())
     assert {group["active"] for group in servers.status("n2")["groups"]} == {"n1"}
@@ -163,7 +172,7 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
 
     # A machine on which Debian has started two empty databases takes the name of the failed server.
     boot("n3")
-    command = "hasys member replace n2 n2 --address 192.0.2.14"
+    command = "hasys node replace n2 n2 --address 192.0.2.14"
     run(servers, "n3", join_command(run(servers, "n4", f"{command} --timeout 1s", status=4), "n2"))
     run(servers, "n4", command)
     for group in ("db", "crm"):
@@ -187,7 +196,7 @@ def test_failed_server_of_a_protected_unit_is_replaced(servers: Servers) -> None
     servers.wait_page(WEB, "Notes of n1")
 
     boot_with_service("n4")
-    command = "hasys member replace n1 n4 --address 192.0.2.15"
+    command = "hasys node replace n1 n4 --address 192.0.2.15"
     run(servers, "n4", join_command(run(servers, "n2", f"{command} --timeout 1s", status=4), "n4"))
     run(servers, "n2", command)
     servers["n4"].run("! systemctl is-active notes && ! systemctl is-enabled notes")
@@ -203,7 +212,7 @@ def join_command(output: str, member: str) -> str:
 
 def move_member(servers: Servers) -> None:
     """Move the member n4 to the machine n3, and run the group there."""
-    run(servers, "n4", "hasys uninstall", answers="y")
+    run(servers, "n4", "hasys node uninstall", answers="y")
     run(servers, "n4", "scp -rpq /etc/hasys/shop 192.0.2.14:/etc/hasys/")
     servers["n4"].power_off()
     servers["n3"].run("ip addr add 192.0.2.25/24 dev eth0")
@@ -215,14 +224,14 @@ def move_member(servers: Servers) -> None:
 
 def change_address(servers: Servers, page: Reader) -> None:
     """Change the address of n4, which runs the group, and check that it votes and serves again."""
-    page.run_through("hasys uninstall", answers="y")
+    page.run_through("hasys node uninstall", answers="y")
     servers.wait_page(WEB, "Hello from n2")
     page.run_through("rm -r")
     run(servers, "n4", "sed -i s/192.0.2.15/192.0.2.25/ /etc/network/interfaces")
     run(servers, "n4", "reboot")
     page.run_rest()
     servers.wait_redundant("web", "n2")
-    assert "192.0.2.25" in run(servers, "n2", "hasys member list")
+    assert "192.0.2.25" in run(servers, "n2", "hasys node list")
     servers.wait_success("n2", "grep -F 192.0.2.25: /etc/hasys/shop/client/client.yaml")
     run(servers, "n4", "hasys switchover web --to n4")
     servers.wait_page(WEB, "Hello from n4")

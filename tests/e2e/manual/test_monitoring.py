@@ -15,7 +15,7 @@ from tests.e2e.manual.web_cluster import WEB, WEB_SERVER_PID, reset_web, web_clu
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-MONITORING = "guides/monitoring.md"
+MONITORING = "advanced/monitoring.md"
 CHECK = "n3# runuser -u nagios -- hasys check --context /etc/nagios/hasys/client.yaml"
 COLLECTOR = """
 import concurrent.futures, grpc
@@ -50,13 +50,19 @@ def set_telemetry(servers: Servers, member: str, section: str) -> None:
     servers.write(member, path, f"{others}\n{section}")
 
 
-@pytest.mark.page("guides/monitoring.md")
+@pytest.mark.page(
+    "advanced/monitoring.md",
+    "View the timeline of a failover",
+    "Export metrics to Prometheus",
+    "Export metrics and traces to OpenTelemetry",
+    "Turn off the exporter",
+)
 def test_monitoring(servers: Servers, page: Reader, tmp_path: Path) -> None:
     servers["n1"].power_off()
     servers.wait_page(WEB, "Hello from n2")
     servers["n1"].power_on()
     servers.wait_redundant("web")
-    history = page.run_through("hasys history web")
+    history = page.run_through("hasys events --history web")
     for text in ("web: failover from n1 to n2", "detected:", "decided:", "granted:", "permitted", "web-ip started"):
         assert text in history
     page.run_through("--svg")
@@ -89,7 +95,7 @@ def test_monitoring(servers: Servers, page: Reader, tmp_path: Path) -> None:
     assert servers.get(WEB) == "Hello from n1"
 
 
-@pytest.mark.page("guides/nagios.md")
+@pytest.mark.page("advanced/monitoring.md", "Give the plugin read-only access", "Run the plugin", "Remove the plugin")
 def test_nagios(servers: Servers, page: Reader) -> None:
     servers.boot("n3")
     servers["n3"].run("useradd --system --home-dir /var/lib/nagios --create-home nagios")
@@ -97,13 +103,13 @@ def test_nagios(servers: Servers, page: Reader) -> None:
     run_inline(page, f"{CHECK} --group web --timeout 5s", "HASYS OK")
     run_inline(page, f"{CHECK} --group shop", "HASYS UNKNOWN", status=3)
     run_inline(page, CHECK.replace("check", "stop web"), "not allowed", status=1)
-    run_inline(page, "n1# hasys pause web")
+    run_inline(page, "n1# hasys maintenance on web --failover-only")
     run_inline(page, CHECK, "HASYS WARNING", "paused", status=1)
-    run_inline(page, "n1# hasys resume web")
+    run_inline(page, "n1# hasys maintenance off web")
     servers.lab.partition(["n3"], ["n1", "n2", "w"])
     run_inline(page, f"{CHECK} --timeout 2s", "HASYS CRITICAL", status=2)
     servers.lab.heal()
 
-    page.run_through("hasys delete")
+    page.run_through("hasys config delete")
     run_inline(page, CHECK, "HASYS UNKNOWN", status=3)
     page.run_rest()

@@ -40,13 +40,15 @@ def servers(cluster: Servers) -> Servers:
 
 
 @pytest.mark.page("guides/daily-operation.md")
-def test_daily_operation(servers: Servers, page: Reader) -> None:
-    assert "quorum" in page.run_through("hasys status").splitlines()[0]
-    assert re.search("EXPECTED +AT MOST", page.run_through("hasys what-if"))
-    page.run_through("--dry-run")
+@pytest.mark.page("guides/test-failover.md", "Predict what happens if a server fails")
+@pytest.mark.page("guides/split-brain.md", "Force a failover without causing a split brain")
+def test_daily_operation(servers: Servers, pages: Reader) -> None:
+    assert "quorum" in pages.run_through("hasys status").splitlines()[0]
+    assert re.search("EXPECTED +AT MOST", pages.run_only("hasys doctor what-if"))
+    pages.run_through("--dry-run")
     assert servers.get(WEB) == "Hello from n1"
     for step, node in (("monthly test", "n2"), ("--to n1", "n1"), ("hasys failover", "n2")):
-        page.run_through(step)
+        pages.run_only(step)
         servers.wait_page(WEB, f"Hello from {node}")
         servers.wait_redundant("web")
     for role, node in (("standby", "n1"), ("active", "n2")):
@@ -54,22 +56,24 @@ def test_daily_operation(servers: Servers, page: Reader) -> None:
         servers.wait_page(WEB, f"Hello from {node}")
         servers.wait_redundant("web")
 
-    page.run_through("hasys stop")
+    pages.run_through("hasys stop")
     assert servers.get(WEB) == ""
-    page.run_through("hasys start")
+    pages.run_through("hasys start")
     servers.wait_page(WEB, "Hello")
-    page.run_through("hasys retry")
+    pages.run_through("hasys restart")
+    servers.wait_page(WEB, "Hello")
+    run(servers, "n1", "hasys describe group web && hasys start web && hasys retry web")
     run(servers, "n1", "hasys retry web web-app")
     run(servers, "n1", "hasys describe app web-app")
     assert "GET /" in run(servers, "n1", "cat /run/hasys/shop-n1/output/web/*.log")
     run(servers, "n1", "hasys events node/n1 --limit 3 && hasys events app/web-app --limit 3")
-    assert "monthly test" in page.run_through("hasys history")
-    assert "Mounted on" in page.run_rest()
-    assert "df -h /srv" in run(servers, "n1", "hasys history")
+    assert "monthly test" in pages.run_through("hasys events --history")
+    assert "Mounted on" in pages.run_rest()
+    assert "df -h /srv" in run(servers, "n1", "hasys events --history")
 
 
 def test_edit(servers: Servers) -> None:
-    command = "hasys edit app/web-app"
+    command = "hasys config edit app/web-app"
     set_editor(servers, 'cat "$1"')
     assert has_message(run(servers, "n1", command), "cli_edit.cancelled")
 
@@ -105,7 +109,15 @@ def test_agent_restart_leaves_the_group_running(servers: Servers) -> None:
     assert count_events("web", "GroupDegraded") == degradations
 
 
-@pytest.mark.page("guides/access-control.md")
+@pytest.mark.page(
+    "advanced/access-control.md",
+    "Grant a role",
+    "Issue a client certificate",
+    "Check a user's permissions",
+    "Limit a web manager",
+    "Revoke a web manager",
+    "Remove a user's access",
+)
 def test_access_control(servers: Servers, page: Reader) -> None:
     lee = "hasys --context /root/lee/client.yaml"
     other = "{apiVersion: hasys/v1, kind: Group, metadata: {name: billing}, spec: {nodes: [{name: n1}, {name: n2}]}}"
@@ -119,28 +131,28 @@ def test_access_control(servers: Servers, page: Reader) -> None:
     assert "does not exist, or you are not allowed to view it" in refusal(servers, "n1", f"{lee} events billing")
 
     token = page.run_through("manager invite").split()[-1]
-    run(servers, "n2", f"hasys manager join {token} --out /root/office")
+    run(servers, "n2", f"hasys manager join {token} --save-to /root/office")
     assert "Editor" in page.run_through("manager list")
     page.run_rest()
     assert "office" not in run(servers, "n1", "hasys manager list")
     assert "has no access to this cluster" in refusal(servers, "n1", f"{lee} status")
-    run(servers, "n1", "hasys delete group billing")
+    run(servers, "n1", "hasys config delete group billing")
 
 
-@pytest.mark.page("guides/certificates.md")
+@pytest.mark.page("advanced/certificates.md")
 def test_certificates(servers: Servers, page: Reader) -> None:
     def keys() -> set[str]:
         command = "sha256sum /etc/hasys/shop/*/node.key /etc/hasys/shop/*/client.key 2>/dev/null | cut -c -64"
         return {key for machine in servers.machines.values() for key in machine.run(command).output.split()}
 
     servers["n2"].run("rm -r /etc/hasys/shop/ca")  # An earlier version did not copy it.
-    assert "run 'hasys cert fetch-ca' on n2" in servers["n1"].run("hasys doctor -o json", check=False).output
-    page.run_through("hasys cert fetch-ca")
+    assert "run 'hasys cluster cert fetch-ca' on n2" in servers["n1"].run("hasys doctor -o json", check=False).output
+    page.run_through("hasys cluster cert fetch-ca")
     assert "on n1, n2" in servers["n1"].run("hasys doctor -o json", check=False).output
 
     old_keys = keys()
-    assert "admin-n2" in page.run_through("hasys cert show /root/renew")
-    assert re.search(r"\b73[01] +valid", page.run_through("n2# hasys cert show"))
+    assert "admin-n2" in page.run_through("hasys cluster cert show /root/renew")
+    assert re.search(r"\b73[01] +valid", page.run_through("n2# hasys cluster cert show"))
     page.run_rest()
     assert len(keys() - old_keys) == len(old_keys) == 5
     assert set(node_states(servers, "n2").values()) == {"Ready"}
@@ -154,8 +166,9 @@ def test_certificates(servers: Servers, page: Reader) -> None:
     assert served.output.strip() in servers["n2"].run("cat /etc/hasys/shop/n2/node.crt").output
 
 
-@pytest.mark.page("guides/troubleshooting.md")
-def test_troubleshooting(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("guides/service-down.md")
+@pytest.mark.page("guides/networks.md", "Unexpected failovers during VM snapshots or backups")
+def test_troubleshooting(servers: Servers, pages: Reader) -> None:
     servers["n1"].run("kill $(pgrep -f 'http[.]server')")
     print(servers.wait_success("n1", "hasys describe app web-app | grep -A5 output:"))
     servers.wait_redundant("web")
@@ -165,27 +178,34 @@ def test_troubleshooting(servers: Servers, page: Reader) -> None:
     servers["n1"].power_on()
     servers.wait_redundant("web")
 
-    assert "n1 is lost: no keep-alive" in page.run_through("hasys history")
-    page.run_through("hasys apply")
+    assert "n1 is lost: no keep-alive" in pages.run_through("hasys events --history")
+    pages.run_through("profile=wan")
     assert "profile wan" in run(servers, "n1", "hasys status").splitlines()[0]
-    run(servers, "n1", "sed s/wan/default/ cluster.yaml | hasys apply -f -")
+    run(servers, "n1", "hasys config set cluster profile=default")
     assert "profile wan" not in run(servers, "n1", "hasys status")
-    page.run_rest()
     assert "n2" in run(servers, "n1", "tar -tf hasys-support-*")
     assert "only root can read the settings in" in refusal(servers, "n1", "cd /; runuser -u nobody hasys status")
     assert servers.get(WEB) == "Hello from n2"
 
 
-@pytest.mark.page("guides/maintenance.md")
+@pytest.mark.page(
+    "guides/maintenance.md",
+    "Patch both servers",
+    "Reboot or repair one server",
+    "Work on a running service (maintenance mode)",
+    "Pause automatic failover",
+    "Schedule a switchover",
+    "Shut down and start the whole cluster",
+)
 def test_maintenance(servers: Servers, page: Reader) -> None:
-    page.run_through("hasys rolling --status")
+    page.run_through("hasys cluster patch --status")
     servers.wait_page(WEB, "Hello from n2")
     run(servers, "n1", "hasys switchover web --to n1")
     servers.wait_redundant("web")
 
     assert "Drained" in page.run_through("hasys status")
     servers.wait_page(WEB, "Hello from n2")
-    page.run_through("hasys undrain")
+    page.run_through("hasys maintenance off")
     assert servers.wait_redundant("web")["active"] == "n2"
 
     page.run_through("hasys maintenance on")
@@ -196,21 +216,21 @@ def test_maintenance(servers: Servers, page: Reader) -> None:
     servers.wait_page(WEB, "Hello from n2")
     servers.wait_redundant("web")
 
-    page.run_through("hasys pause")
+    page.run_through("--failover-only")
     assert "automatic failover is paused" in run(servers, "n1", "hasys status")
     servers["n2"].power_off()
     wait_state(servers, "n2", "Lost")
     assert "the group is paused" in run(servers, "n1", "hasys status")
     assert servers.get(WEB) == ""
-    page.run_through("hasys resume")
+    page.run_through("hasys maintenance off")
     servers.wait_page(WEB, "Hello from n1")
     servers["n2"].power_on()
     servers.wait_redundant("web")
 
     page.run_through("--dry-run")
-    (page.values["ID"],) = re.findall(r"hasys cancel (switchover-\w+)", page.run_through("--at 02:00"))
-    assert page.values["ID"] in run(servers, "n1", "hasys status")
-    page.run_through("hasys cancel")
+    (operation,) = re.findall(r"hasys cancel (switchover-\w+)", page.run_through("--at 02:00"))
+    assert operation in run(servers, "n1", "hasys status")
+    page.run_through("--cancel")
     run(servers, "n1", "hasys switchover web --at 5s")
     servers.wait_page(WEB, "Hello from n2")
     servers.wait_redundant("web")
@@ -226,30 +246,37 @@ def test_maintenance(servers: Servers, page: Reader) -> None:
     servers.wait_page(WEB, "Hello")
 
 
-@pytest.mark.page("guides/quorum-loss.md")
-def test_quorum_loss(servers: Servers, page: Reader) -> None:
+@pytest.mark.page(
+    "advanced/quorum-override.md",
+    "Recognize the loss of quorum",
+    "Override the quorum",
+    "Check the result",
+    "End the override",
+)
+@pytest.mark.page("guides/split-brain.md", "Find out which writes are missing")
+def test_quorum_loss(servers: Servers, pages: Reader) -> None:
     servers["w"].power_off()
     servers["n1"].power_off()
     servers.wait_success("n2", "hasys status | grep 'no quorum'")
-    status = page.run_through("hasys status")
+    status = pages.run_through("hasys status")
     assert "no quorum: nothing can be changed, leases are not renewed" in status
     assert "n2 cannot reach a majority" in status
     assert "requires a majority" in refusal(servers, "n2", "hasys switchover web")
 
-    page.run_through("hasys failover", answers="y")
+    pages.run_through("hasys failover", answers="y")
     servers.wait_page(WEB, "Hello from n2")
-    assert "running on n2 under a quorum override" in page.run_through("hasys status")
-    page.run_through("hasys resolve")
+    assert "running on n2 under a quorum override" in pages.run_through("hasys status")
+    pages.run_through("hasys resolve")
     assert servers.get(WEB) == ""
 
     run(servers, "n2", "hasys resolve web --node n2 --role active --yes")
     servers.wait_page(WEB, "Hello from n2")
     web_process = servers["n2"].run("pgrep -f 'http[.]server'").output
     servers["w"].power_on()
-    servers.wait_success("n2", "hasys events web | grep OathEnded")
-    events = page.run_rest()
-    assert "OathSworn" in events
-    assert "OathEnded" in events
+    servers.wait_success("n2", "hasys events web | grep QuorumOverrideEnded")
+    events = pages.run_rest()
+    assert "QuorumOverrideStarted" in events
+    assert "QuorumOverrideEnded" in events
     servers["n1"].power_on()
     assert servers.wait_redundant("web")["active"] == "n2"
     assert servers["n2"].run("pgrep -f 'http[.]server'").output == web_process

@@ -26,7 +26,7 @@ def test_postgresql_on_two_nodes(servers: Servers, page: Reader) -> None:
     servers.boot("n1", software=["postgresql", "postgresql-15-cron", "locales"])
     servers.boot("n2")
     servers["n1"].run(EXISTING_SETUP)
-    servers.follow("guides/two-nodes.md", "Create the cluster")
+    servers.follow("guides/two-servers.md", "Create a cluster with manual failover")
     n1 = servers["n1"]
     page.run_through("hasys protect")
     servers.wait_success("n1", IS_IN_SYNC.format("n2"))

@@ -8,7 +8,12 @@ from tests.e2e.manual.servers import Servers
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-@pytest.mark.page("guides/manager-high-availability.md")
+@pytest.mark.page(
+    "guides/web-manager.md",
+    "Make the manager highly available",
+    "Operate a protected manager",
+    "Return the manager to one server",
+)
 def test_protected_manager(servers: Servers, page: Reader) -> None:
     servers.create_cluster()
     servers["n1"].run("hasys manager install --start --ceiling admin --yes")

@@ -18,7 +18,7 @@ def test_restore_quarantines_a_version_that_is_newer_than_the_backup(servers: Se
     n1.run(f"sed -i s/1/2/ {FILE} && hasys switchover app --to n2")
     assert n2.run(f"cat {FILE}").output.strip() == "port = 2"
 
-    servers.follow("guides/backup.md", "Restore the cluster state")
+    servers.follow("advanced/cluster-restore.md", "Restore the cluster state")
     active = servers[servers.wait_redundant("app")["active"]]
     assert active.run(f"cat {FILE} {FILE}.hasys-old").output.splitlines() == ["port = 1", "port = 2"]
     assert "app/app-file1" in active.run("hasys quarantine list").output

@@ -24,29 +24,25 @@ def disk(images: Images, tmp_path: Path) -> Iterator[ArbiterDisk]:
         yield attached
 
 
-@pytest.mark.page(
-    "guides/two-nodes.md",
-    "Create the cluster",
-    "Check the result",
-    "Fail over manually",
-)
-def test_safe_policy(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("guides/two-servers.md", "Create a cluster with manual failover")
+@pytest.mark.page("advanced/quorum-override.md", "Override the quorum on two nodes")
+def test_safe_policy(servers: Servers, pages: Reader) -> None:
     servers.boot("n1", "n2")
-    assert "policy safe" in page.run_through("hasys status")
+    assert "policy safe" in pages.run_through("hasys status")
     start_web(servers)
 
     servers["n1"].power_off()
-    run_inline(page, "n2# hasys switchover web --to n2", "majority", status=1)
+    run_inline(pages, "n2# hasys switchover web --to n2", "majority", status=1)
     assert servers.get(WEB) == ""
-    assert "WARNING" in page.run_through("hasys failover", answers="y")
-    page.run_through("hasys status")
+    assert "WARNING" in pages.run_through("hasys failover", answers="y")
+    pages.run_through("hasys status")
     servers.wait_page(WEB, "Hello from n2")
     servers["n1"].power_on()
     servers.wait_success("n1", "hasys status | grep -E '^web +Running +n2 +n1'")
     assert servers.get(WEB) == "Hello from n2"
 
 
-@pytest.mark.page("guides/arbiter.md", "Use a shared disk")
+@pytest.mark.page("advanced/arbiter.md", "Use a shared disk")
 def test_arbiter_policy(disk: ArbiterDisk, servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", shared_devices=disk.device)
     for name, address in (("n1", "198.51.100.11"), ("n2", "198.51.100.12")):

@@ -52,7 +52,8 @@ def browser(servers: Servers, tmp_path: Path) -> Iterator[Browser]:
 @pytest.fixture
 def admin(servers: Servers, browser: Browser) -> Page:
     """Install the manager, add the cluster, and return the tab of the administrator ``kim``."""
-    return install_manager(Reader(servers, "guides/web-manager.md"), browser)
+    headings = ["Install the manager on a separate machine", "Add a cluster"]
+    return install_manager(Reader(servers, "guides/web-manager.md", headings), browser)
 
 
 def install_manager(page: Reader, browser: Browser) -> Page:
@@ -81,10 +82,17 @@ def switch_over(servers: Servers, tab: Page) -> None:
     servers.wait_page(WEB, f"Hello from {target}")
 
 
-@pytest.mark.page("guides/web-manager.md")
-def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
-    admin = install_manager(page, browser)
-    assert re.search(r"office +Editor +\d{4}-", page.run_through("hasys manager list"))
+@pytest.mark.page(
+    "guides/web-manager.md",
+    "Install the manager on a separate machine",
+    "Add a cluster",
+    "Back up the manager",
+    "Remove a cluster or uninstall the manager",
+)
+@pytest.mark.page("guides/users.md", "Reset a forgotten password")
+def test_web_manager(servers: Servers, pages: Reader, browser: Browser) -> None:
+    admin = install_manager(pages, browser)
+    assert re.search(r"office +Editor +\d{4}-", pages.run_through("hasys manager list"))
 
     ui.navigate(admin, "Users")
     ui.click(admin, "Add user")
@@ -96,7 +104,7 @@ def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     admin.get_by_role("region", name="Accounts").get_by_role("button", name="Grant role").click()
     admin.get_by_role("dialog").get_by_label("Operator", exact=True).check()
     ui.confirm(admin, "Grant role")
-    servers["n1"].run(admin.get_by_text(re.compile(r"^hasys approve \w+$")).inner_text() + " --yes")
+    servers["n1"].run(admin.get_by_text(re.compile(r"^hasys (?:manager )?approve \w+$")).inner_text() + " --yes")
     expect(admin.get_by_role("dialog")).to_have_count(0)
     ui.expect_group(user, "web")
 
@@ -104,14 +112,14 @@ def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     expect(user.get_by_role("region", name="Recent operations")).to_contain_text("lee")
     user.close()
 
-    admin = ui.redeem_link(browser, ui.find_link(page.run_through("hasys manager link")), password="a new password")
+    admin = ui.redeem_link(browser, ui.find_link(pages.run_only("hasys manager link")), password="a new password")
 
-    page.run_through("systemctl start")
+    pages.run_through("systemctl start")
     assert "./manager.db" in servers["n3"].run("tar -tzf /root/hasys-manager.tar.gz").output
     admin = ui.log_in(browser, MANAGER, "kim", "a new password")
     ui.expect_group(admin, "web")
 
-    page.run_through("hasys manager revoke")
+    pages.run_through("hasys manager revoke")
     expect(admin.get_by_role("main").get_by_text(re.compile("Its last response was at"))).to_be_visible()
     ui.navigate(admin, "shop")
     ui.click(admin, "Remove from manager")
@@ -120,34 +128,35 @@ def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     expect(admin.get_by_role("navigation").get_by_text("shop")).to_have_count(0)
     assert not servers["n3"].run("find /var/lib/hasys-manager/ -name client.key").output
 
-    page.run_rest()
+    pages.run_rest()
     assert servers["n3"].run(f"curl -sk {MANAGER}", check=False).status != 0
     servers["n3"].run("test -f /var/lib/hasys-manager/manager.db")
     assert "Hello" in servers.get(WEB)
 
 
-@pytest.mark.page("guides/manager-access.md")
-def test_manager_on_a_node_needs_only_the_browser(servers: Servers, page: Reader, browser: Browser) -> None:
+@pytest.mark.page("guides/web-manager.md", "Install the manager on one of your servers")
+@pytest.mark.page("guides/users.md", "Change the ceiling")
+def test_manager_on_a_node_needs_only_the_browser(servers: Servers, pages: Reader, browser: Browser) -> None:
     try:
-        admin = ui.redeem_link(browser, ui.find_link(page.run_through("install --start")), username="kim")
+        admin = ui.redeem_link(browser, ui.find_link(pages.run_through("install --start")), username="kim")
         ui.expect_group(admin, "web")
         ui.navigate(admin, "Users")
         expect(admin.get_by_text("Administrators can make every change")).to_be_visible()
-        page.run_rest()
+        pages.run_rest()
         expect(admin.get_by_text("no user has a higher role than Editor")).to_be_visible()
     finally:
         servers["n1"].run("hasys manager install --remove; hasys manager revoke manager", check=False)
 
 
-@pytest.mark.page("guides/manager-tasks.md")
+@pytest.mark.page("guides/users.md", "Approve a task")
 def test_task_runs_after_approval(servers: Servers, page: Reader, admin: Page) -> None:
     ui.navigate(admin, "shop")
     admin.get_by_role("link", name="Backup and restore").click()
     for label in ("Passphrase", "Confirm passphrase"):
         admin.get_by_label(label, exact=True).fill(ui.PASSWORD)
     ui.click(admin, "Create backup")
-    page.values["k7m2xq"] = admin.get_by_text(re.compile(r"^hasys approve \w+$")).inner_text().split()[-1]
-    assert "kim via office" in page.run_through("hasys approve", answers="y\n")
+    page.values["k7m2xq"] = admin.get_by_text(re.compile(r"^hasys (?:manager )?approve \w+$")).inner_text().split()[-1]
+    assert "kim via office" in page.run_through("hasys manager approve", answers="y\n")
     expect(admin.locator("[data-task-state=Succeeded]")).to_be_visible()
     admin.reload()
     ui.navigate(admin, "Tasks")
@@ -160,7 +169,9 @@ def test_task_runs_after_approval(servers: Servers, page: Reader, admin: Page) -
     expect(admin.get_by_role("region", name="Audit log")).to_contain_text(page.values["k7m2xq"])
 
 
-@pytest.mark.page("guides/single-sign-on.md")
+@pytest.mark.page(
+    "advanced/access-control.md", "Configure the login methods", "Grant permissions", "Turn off single sign-on"
+)
 def test_single_sign_on(servers: Servers, page: Reader, browser: Browser, admin: Page, tmp_path: Path) -> None:
     page.values["/realms/plant"] = ""  # The test's provider has no realms.
     with company.identity_servers(servers, "n3", tmp_path):
@@ -190,8 +201,6 @@ def test_single_sign_on(servers: Servers, page: Reader, browser: Browser, admin:
         ui.expect_group(ui.log_in(browser, MANAGER, "kim"), "web")
 
 
-@pytest.mark.page("guides/manager-history.md")
-@pytest.mark.usefixtures("page")
 def test_manager_history(servers: Servers, admin: Page) -> None:
     switch_over(servers, admin)
     expect(admin.get_by_role("dialog")).to_be_hidden()
@@ -222,7 +231,7 @@ def test_manager_history(servers: Servers, admin: Page) -> None:
     expect(move).to_contain_text(re.compile("n[12] → n[12]"))
     move.get_by_role("button", name="duration by phase").click()
     expect(move.get_by_text("Show only moves of web")).to_be_visible()
-    assert "kim" in servers["n1"].run("hasys history web").output
+    assert "kim" in servers["n1"].run("hasys events --history web").output
 
     ui.navigate(admin, "Availability")
     expect(admin.get_by_role("row").filter(has_text="%")).to_contain_text("web")
@@ -230,7 +239,7 @@ def test_manager_history(servers: Servers, admin: Page) -> None:
     expect(admin.get_by_role("button", name="Print")).to_be_enabled()
 
 
-@pytest.mark.page("guides/manager-accounts.md")
+@pytest.mark.page("guides/users.md", "Log in after losing the authenticator app")
 def test_second_factor(page: Reader, admin: Page, browser: Browser) -> None:
     admin.get_by_role("button", name="Account menu for kim").click()
     admin.get_by_role("menuitem", name="Your account").click()
@@ -243,7 +252,7 @@ def test_second_factor(page: Reader, admin: Page, browser: Browser) -> None:
     ui.log_in(browser, MANAGER, "kim")
 
 
-@pytest.mark.page("guides/notifications.md")
+@pytest.mark.page("guides/alerts.md")
 def test_notifications(servers: Servers, page: Reader, admin: Page) -> None:
     receiver = Receiver(servers.lab, company.ADDRESS)
     ui.navigate(admin, "Notifications")
@@ -303,7 +312,7 @@ def is_trusted(servers: Servers, ca: Path, host: str) -> bool:
     return True
 
 
-@pytest.mark.page("guides/manager-https.md")
+@pytest.mark.page("advanced/manager-https.md")
 def test_manager_https(servers: Servers, page: Reader, browser: Browser, tmp_path: Path) -> None:
     link = ui.find_link(servers["n3"].run("hasys manager install --start").output)
     admin = ui.redeem_link(browser, link, username="kim")

@@ -137,12 +137,12 @@ class BareShells:
 
 
 @pytest.mark.deep
-@pytest.mark.page("guides/shared-witness.md")
+@pytest.mark.page("advanced/shared-witness.md")
 def test_guide() -> None:
     hosts = {"n1": 11, "n2": 12, "w": 13, "m1": 21, "m2": 22}
     with lab_or_skip() as lab:
         machines = {name: booted.bare(lab, name, host) for name, host in hosts.items()}
-        page = Reader(BareShells(machines), "guides/shared-witness.md")
+        page = Reader(BareShells(machines), "advanced/shared-witness.md")
         page.values = {f"192.0.2.{host}": machines[name].address() for name, host in hosts.items()}
         page.run_until("hasys witness list")
         until(lambda: set(states(machines["w"]).values()) == {"Ready"}, 60, "both clusters to be ready")

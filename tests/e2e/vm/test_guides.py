@@ -150,7 +150,7 @@ def test_drbd(servers: GuestServers, page: Reader) -> None:
         servers[name].run("test ! -e /etc/drbd.d/data.res -a ! -e /etc/systemd/system/drbd-volume-data.service")
 
 
-@pytest.mark.page("guides/fencing.md", "Enable a watchdog", "Disable the watchdog", "Find out why a node was reset")
+@pytest.mark.page("guides/platforms.md", "Enable a watchdog", "Disable the watchdog", "Find out why a node was reset")
 def test_watchdog(servers: GuestServers, page: Reader) -> None:
     n1 = servers["n1"]
     servers.create_web()

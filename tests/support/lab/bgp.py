@@ -40,7 +40,7 @@ mkdir -p /var/tmp/frr && mount -t tmpfs tmpfs /var/tmp/frr && chown -R frr:frr /
 
 def guide_configuration(daemon: str, host: int) -> str:
     """Return the guide's configuration of a daemon, with the addresses of the node that has this host number."""
-    blocks = re.findall(r"```text\n(.*?)```", (_ROOT / "docs/guides/bgp.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```text\n(.*?)```", (_ROOT / "docs/advanced/bgp.md").read_text(), re.DOTALL)
     return str(blocks[DAEMONS.index(daemon)]).replace("10.81.1.", f"10.81.{host}.").replace("fd81:1:", f"fd81:{host}:")
 
 
