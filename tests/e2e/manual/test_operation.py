@@ -41,7 +41,7 @@ def servers(cluster: Servers) -> Servers:
 
 @pytest.mark.page("guides/daily-operation.md")
 @pytest.mark.page("guides/test-failover.md", "Predict what happens if a server fails")
-@pytest.mark.page("guides/split-brain.md", "Force a failover without causing a split brain")
+@pytest.mark.page("guides/split-brain.md", "Force a failover")
 def test_daily_operation(servers: Servers, pages: Reader) -> None:
     assert "quorum" in pages.run_through("hasys status").splitlines()[0]
     assert re.search("EXPECTED +AT MOST", pages.run_only("hasys doctor what-if"))
