@@ -33,12 +33,23 @@ class RootShells:
         self._cluster.machine(machine).run("tee", path, feed=content)
 
 
-@pytest.mark.page("guides/migrate-from-pacemaker.md")
-def test_migration_in_place_and_in_a_maintenance_window() -> None:
+@pytest.mark.page(
+    "guides/migrate-from-keepalived.md",
+    "Take over from Pacemaker",
+    "Hand the service back",
+    "Replace Pacemaker in a maintenance window",
+    "Roll back to Pacemaker",
+)
+def test_migration_in_place_and_in_a_maintenance_window(request: pytest.FixtureRequest) -> None:
     with pacemaker_lab() as lab:
-        page, configuration = Reader(RootShells(lab), "guides/migrate-from-pacemaker.md"), lab.configuration()
+        page, configuration = (
+            Reader(
+                RootShells(lab), "guides/migrate-from-keepalived.md", request.node.get_closest_marker("page").args[1:]
+            ),
+            lab.configuration(),
+        )
         page.values["PASSWORD"] = SECRET
-        page.run_through("--revert")
+        page.run_through("--undo")
         lab.wait_running()
         assert "outside of hasys" in page.run_through("imported.yaml --dry-run", status=1)
         page.run_through("hasys apply -f imported.yaml --wait")

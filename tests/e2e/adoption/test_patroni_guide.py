@@ -37,9 +37,9 @@ class RootShells:
 def test_guide_adopts_reverts_and_imports() -> None:
     with patroni_lab() as lab:
         page, postmasters = Reader(RootShells(lab), "guides/migrate-from-patroni.md"), lab.postmasters()
-        page.run_through("hasys adopt patroni --yes")
+        page.run_through("hasys protect --from patroni --yes")
         lab.wait_managed_by_hasys()
-        page.run_through("--revert")
+        page.run_through("--undo")
         lab.wait_managed_by_patroni()
         page.run_rest()
         page.assert_finished()

@@ -1,4 +1,4 @@
-"""Run the commands of docs/guides/shared-disk.md verbatim: a database on a shared disk, and its failover."""
+"""Run the commands of the manual verbatim: a database on a shared disk, and its failover."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ def database_cluster(
     ) as machine_set:
         machine_set.run_commands(doc_commands.read_commands("README.md"))
         start = time.monotonic()
-        commands = doc_commands.read_commands("docs/guides/shared-disk.md")
+        commands = doc_commands.read_commands(
+            "docs/advanced/postgresql-layouts.md", "Create a database on a shared disk"
+        )
         machine_set.run_commands(commands)
         print(f"{len(commands)} commands, {time.monotonic() - start:.0f} s")
         machine_set.lab.holders.track(exclusive_resources_of(machine_set.machines["n1"].run("cat db.yaml").output))
@@ -36,7 +38,10 @@ def database_cluster(
 
 
 def test_five_commands_create_a_database_that_answers_at_the_virtual_ip(database_cluster: MachineSet) -> None:
-    assert len(doc_commands.read_commands("docs/guides/shared-disk.md")) <= MAX_COMMANDS
+    assert (
+        len(doc_commands.read_commands("docs/advanced/postgresql-layouts.md", "Create a database on a shared disk"))
+        <= MAX_COMMANDS
+    )
     assert "PostgreSQL" in list(database_cluster.outputs.values())[-1]
 
 

@@ -6,7 +6,6 @@ import json
 import shutil
 
 from hasys.lab.shell import until
-from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import WAIT_SECONDS, Servers
 
 WEB = "http://192.0.2.100:8080/"
@@ -33,16 +32,15 @@ def set_editor(servers: Servers, script: str) -> None:
 
 
 def create_page(servers: Servers, machine: str) -> None:
-    """Give a further server the files of the tutorial's group ``web``."""
+    """Give a further server the files of the manual's group ``web``."""
     servers.write(machine, "/srv/tutorial/index.html", f"Hello from {machine}\n")
 
 
 def create_orders(servers: Servers) -> None:
     """Create the group ``db`` with one row, which :data:`ORDERS` selects."""
     servers.create_database()
-    tutorial = Reader(servers, "tutorial/first-database.md")
-    tutorial.run_only("create table")
-    tutorial.run_only("insert into")
+    for statement in ("create table orders (item text)", "insert into orders values ('keyboard')"):
+        run(servers, "n1", f'psql -h 192.0.2.120 -U postgres -c "{statement}"')
 
 
 def node_states(servers: Servers, machine: str = "n1") -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 A test names its page with ``@pytest.mark.page("guides/backup.md")``, followed by headings if it takes only the steps
 below those. It fails unless it takes all of these steps. tests/project/test_manual_coverage.py checks that every step
-of the tutorial and the guides belongs to a test.
+of the guides belongs to a test.
 """
 
 from __future__ import annotations

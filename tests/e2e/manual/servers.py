@@ -85,7 +85,7 @@ class Servers:
         self[name].run("echo 'deb [trusted=yes] file:/srv/extra ./' >>/etc/apt/sources.list && apt-get -qq update")
 
     def create_cluster(self, software: Sequence[str] = (), *, profile: str = "") -> None:
-        """Boot n1, n2 and w, and create the cluster ``shop`` with the tutorial's commands.
+        """Boot n1, n2 and w, and create the cluster ``shop`` with the manual's commands.
 
         The two servers have the Debian packages ``software``. A machine that the test has already booted is used as it
         is. ``profile`` replaces the default timing profile.
@@ -93,21 +93,20 @@ class Servers:
         self.boot(*(name for name in ("n1", "n2") if name not in self.machines), software=software)
         if "w" not in self.machines:
             self.boot("w")
-        tutorial = Reader(self, "tutorial/first-cluster.md", ["Create the cluster"])
-        tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
+        guide = Reader(self, "guides/install.md", ["Create a cluster with a witness"])
         if profile:
-            tutorial.values["hasys init"] = f"hasys init --profile {profile}"
-        tutorial.run_rest()
-        tutorial.assert_finished()
+            guide.values["hasys init"] = f"hasys init --profile {profile}"
+        guide.run_rest()
+        guide.assert_finished()
 
     def create_web(self) -> None:
-        """Create the tutorial's group ``web``, and wait until it is redundant."""
-        self.follow("tutorial/first-cluster.md", "Start a web server")
+        """Create the manual's group ``web``, and wait until it is redundant."""
+        self.follow("guides/install.md", "Start a web server")
         self.wait_redundant("web")
 
     def create_database(self) -> None:
-        """Create the tutorial's group ``db`` on servers that have PostgreSQL, and wait until it is redundant."""
-        Reader(self, "tutorial/first-database.md").run_only("hasys new postgresql")
+        """Create the manual's group ``db`` on servers that have PostgreSQL, and wait until it is redundant."""
+        Reader(self, "advanced/postgresql-layouts.md").run_only("hasys new postgresql --address")
         self.wait_redundant("db")
 
     def follow(self, page: str, *headings: str) -> None:

@@ -77,7 +77,7 @@ def changed_hosts(output: str) -> set[str]:
     return set(re.findall(r"(?m)^(\S+) +: ok=\d+ +changed=[1-9]", output))
 
 
-@pytest.mark.page("guides/ansible.md")
+@pytest.mark.page("advanced/ansible.md")
 def test_ansible(servers: Servers, page: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(terminal, "TIMEOUT_SECONDS", PLAYBOOK_TIMEOUT_SECONDS)
     prepare_machines(servers, tmp_path)

@@ -184,7 +184,7 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     n2.run(f"mv {DATA} /srv/disk && mkdir -m 700 {DATA} /srv/disk/lost+found")
     n2.run(f"echo '/srv/disk {DATA} none bind' >>/etc/fstab && mount {DATA} && pg_ctlcluster 15 main start")
     n2.run(f"{LOCAL_PSQL} -c \"create table notes as select 'only on n2' as note\"")
-    Reader(servers, "tutorial/first-database.md").run_only("hasys new postgresql")
+    Reader(servers, "advanced/postgresql-layouts.md").run_only("hasys new postgresql --address")
     _wait_status(servers, "n1", "hasys data rebuild db n2")
     refused = n1.run("hasys data rebuild db n1 --yes", check=False)
     assert (refused.status, "is the primary" in refused.output) == (1, True)

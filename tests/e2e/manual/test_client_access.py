@@ -35,13 +35,13 @@ def servers(cluster: Servers) -> Servers:
     return reset_web(cluster)
 
 
-@pytest.mark.page("guides/external-load-balancers.md")
+@pytest.mark.page("guides/load-balancing.md", "Enable the health endpoint", "Disable the health endpoint")
 def test_external_load_balancers(servers: Servers, page: Reader) -> None:
     servers.boot("n4", software=["haproxy"])
     page.run_through("curl")
     run_inline(page, "n1# curl -i http://192.0.2.12:7415/healthz/web", "503")
 
-    servers.write("n4", "web.cfg", read_block("guides/external-load-balancers.md", "backend web"))
+    servers.write("n4", "web.cfg", read_block("reference/load-balancing.md", "backend web"))
     run_inline(page, "n4# cat web.cfg >>/etc/haproxy/haproxy.cfg && systemctl reload haproxy")
     servers.wait_page(BALANCER, "Hello from n1")
     run_inline(page, "n1# hasys switchover web --to n2")
@@ -92,13 +92,13 @@ def test_dns_names(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n2"
 
 
-@pytest.mark.page("guides/netbios-names.md")
+@pytest.mark.page("guides/web-and-file-servers.md", "Give a group a NetBIOS name")
 def test_netbios_names(servers: Servers, page: Reader) -> None:
     """tests/e2e/shares/test_netbios.py resolves the name with Samba's client."""
     page.run_through("hasys apply")
     servers.wait_success("n1", "hasys events | grep NameWritten | grep SHOP")
     page.run_rest()
-    assert "SHOP" not in servers["n1"].run("hasys get netbiosnames").output
+    assert "SHOP" not in servers["n1"].run("hasys config get netbiosnames").output
 
 
 def responding_nodes(servers: Servers) -> set[str]:
@@ -106,7 +106,7 @@ def responding_nodes(servers: Servers) -> set[str]:
     return {servers.get(FARM) for _ in range(24)}
 
 
-@pytest.mark.page("guides/farms.md")
+@pytest.mark.page("guides/load-balancing.md", "Create a farm", "Remove the farm")
 def test_farms(servers: Servers, page: Reader) -> None:
     for name in ("n1", "n2"):
         servers.write(name, "/var/www/html/index.html", name)
@@ -122,9 +122,9 @@ def test_farms(servers: Servers, page: Reader) -> None:
     run_inline(page, "n1# hasys start www@n2")
     servers.wait_page(FARM, "n2")
     run_inline(page, "n1# hasys restart www", "hasys cancel")
-    run_inline(page, "n1# hasys drain n2")
+    run_inline(page, "n1# hasys maintenance on n2 --evacuate")
     assert responding_nodes(servers) == {"n1"}
-    run_inline(page, "n1# hasys undrain n2")
+    run_inline(page, "n1# hasys maintenance off n2")
     servers.wait_page(FARM, "n2")
     run_inline(page, "n1# hasys switchover www --to n2")
     run_inline(page, "n1# hasys status www", "n2...relay node")

@@ -31,7 +31,7 @@ def test_data_backup(servers: Servers, page: Reader) -> None:
     for node in (n1, n2):
         node.run("dpkg --remove restic && rm -r /root/.ssh")
     n1.run("mariadb -e 'create database crm; create table crm.customers (id int)'")
-    Reader(servers, "guides/protect-a-service.md", ["Protect the service"]).run_through("systemctl restart")
+    Reader(servers, "guides/mariadb.md", ["Protect MariaDB"]).run_through("systemctl restart")
 
     protect = "hasys protect mariadb --group crm --address 192.0.2.125 --proof none"
     offer = run_inline(servers, "n1", protect, answers="y\n/mnt/backup")

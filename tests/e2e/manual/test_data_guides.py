@@ -50,7 +50,13 @@ def _wait_for_owner(servers: Servers, address: str, name: str) -> None:
     servers.wait_success("w", f"ssh -o ConnectTimeout=3 {address} hostname | grep -x {name}")
 
 
-@pytest.mark.page("guides/shared-disk.md")
+@pytest.mark.page(
+    "advanced/postgresql-layouts.md",
+    "Create a database on a shared disk",
+    "Settings and access rules on the disk",
+    "Import existing data to the disk",
+    "Release the disk",
+)
 def test_shared_disk(servers: Servers, page: Reader) -> None:
     servers.boot("old", software=["postgresql"], addresses={"old": "192.0.2.50"})
     old = servers["old"]
@@ -137,7 +143,7 @@ def test_quarantine(servers: Servers, page: Reader) -> None:
 )
 def test_drills(servers: Servers, page: Reader) -> None:
     servers.create_web()
-    servers.follow("guides/monitors.md", "Add a monitor")
+    servers.follow("guides/own-program.md", "Add a monitor")
     before = servers.wait_redundant("web")
     report = page.run_through("hasys doctor drill")
     expect_phrases(page, report, "RESULT AFTER REASON", "page Monitor Ok", "web started on n2 in")
@@ -154,7 +160,13 @@ def test_drills(servers: Servers, page: Reader) -> None:
     assert servers.get("http://192.0.2.100:8080/") == "Hello from n1"
 
 
-@pytest.mark.page("guides/migrate-from-keepalived.md")
+@pytest.mark.page(
+    "guides/migrate-from-keepalived.md",
+    "Take over from keepalived",
+    "Hand the addresses back",
+    "Replace keepalived in a maintenance window",
+    "Roll back to keepalived",
+)
 def test_migrate_from_keepalived(servers: Servers, page: Reader) -> None:
     n1, n2, portal = servers["n1"], servers["n2"], "192.0.2.105"
     page.run_through("file /etc/keepalived/keepalived.conf")
@@ -164,13 +176,13 @@ def test_migrate_from_keepalived(servers: Servers, page: Reader) -> None:
         machine.run("apt-get -y -qq --no-install-recommends install keepalived && systemctl enable --now keepalived")
     _wait_for_owner(servers, portal, "n1")
 
-    expect_phrases(page, page.run_through("hasys adopt keepalived --dry-run"), "without a restart")
+    expect_phrases(page, page.run_through("hasys protect --from keepalived --dry-run"), "without a restart")
     page.run_through("hasys switchover")
     _wait_for_owner(servers, portal, "n2")
-    page.run_through("hasys adopt keepalived --revert")
+    page.run_through("hasys protect --from keepalived --undo")
     _wait_for_owner(servers, portal, "n1")
 
-    page.run_through("hasys import keepalived")
+    page.run_through("hasys config import keepalived")
     expect_phrases(page, run_inline(servers, "n1", "cat imported.yaml"), "Differences in behavior")
     validation = page.run_through("imported.yaml --dry-run", status=1)
     expect_phrases(page, validation, f"{portal} is configured on eth0 of n1 outside of hasys")
@@ -183,7 +195,7 @@ def test_migrate_from_keepalived(servers: Servers, page: Reader) -> None:
         machine.run("systemctl disable --now keepalived")
 
 
-@pytest.mark.page("guides/write-a-module.md")
+@pytest.mark.page("advanced/write-a-module.md")
 def test_write_a_module(servers: Servers, page: Reader) -> None:
     n1 = servers["n1"]
     page.run_through("--times 0")
@@ -193,7 +205,7 @@ def test_write_a_module(servers: Servers, page: Reader) -> None:
     setup = yaml.safe_load(n1.run("cat notes/test.yaml").output)["server"]
     for name in ("n1", "n2"):
         servers[name].run(f"set -e\n{setup}")
-    page.run_through("hasys module install")
+    page.run_through("hasys protect --module")
     notes = "exec 3<>/dev/tcp/192.0.2.123/7000 && echo {} >&3 && cat <&3"
     assert servers.wait_success("w", notes.format("hello")).strip() == "kept"
 
@@ -206,7 +218,7 @@ def test_write_a_module(servers: Servers, page: Reader) -> None:
     page.run_rest()
     assert n1.run("cat /srv/notes/all").output.split() == ["hello"]
     installation = run_inline(
-        servers, "n1", "hasys module install notes-2.hasys --set address=192.0.2.123/24", answers="y"
+        servers, "n1", "hasys protect --module notes-2.hasys --set address=192.0.2.123/24", answers="y"
     )
     expect_phrases(page, installation, "Is that its author's key?")
     assert servers.wait_success("w", notes.format("all")).split() == ["hello"]

@@ -1,4 +1,4 @@
-"""Follow the tutorial's demo. It creates its own machines, so its commands run on this host."""
+"""Follow the manual's demo. It creates its own machines, so its commands run on this host."""
 
 from __future__ import annotations
 
@@ -104,13 +104,13 @@ def check_demo(host: Host, output: str) -> None:
     assert host.pages in (["n1"], ["n2"])
 
 
-@pytest.mark.page("tutorial/demo.md", "Run the demo")
+@pytest.mark.page("guides/how-it-works.md", "Run the demo")
 def test_installed_demo(host: Host, page: Reader) -> None:
     check_demo(host, page.run_only("hasys demo"))
     page.skip("make demo", "the alternative, which test_demo_in_a_clone runs")
 
 
-@pytest.mark.page("tutorial/demo.md", "Run the demo")
+@pytest.mark.page("guides/how-it-works.md", "Run the demo")
 def test_demo_in_a_clone(host: Host, page: Reader) -> None:
     page.skip("hasys demo", "the alternative, which test_installed_demo runs")
     host.directory /= "hasys"
@@ -119,9 +119,7 @@ def test_demo_in_a_clone(host: Host, page: Reader) -> None:
     assert (host.directory / ".venv/bin/hasys").exists()
 
 
-@pytest.mark.page(
-    "tutorial/demo.md", "Fail over a database", "Cause the failures in a browser", "Run your own commands"
-)
+@pytest.mark.page("guides/how-it-works.md", "Variants of the demo")
 def test_demo_variants(page: Reader) -> None:
     assert "none is missing" in page.run_through("--data")
     assert "the lab was removed" in page.run_through("--manager", status=INTERRUPTED)

@@ -46,7 +46,7 @@ def test_group_from_a_module(servers: Servers, page: Reader) -> None:
     servers.boot("dr1", native_directories=["/var/lib", "/etc/mysql"])
     servers.create_cluster()
     servers["n1"].run(f'mariadb -e "{EXISTING_DATA}"')
-    servers.follow("guides/protect-a-service.md", "Protect the service")
+    servers.follow("guides/mariadb.md", "Protect MariaDB")
     servers.wait_redundant("crm")
 
     page.run_through("hasys join")

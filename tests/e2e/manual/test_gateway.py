@@ -19,7 +19,7 @@ def test_gateway_policy(servers: Servers, page: Reader) -> None:
     assert "returned 8 of 8 echoes" in page.run_through("hasys join")
     assert "policy gateway assumes" in page.run_through("hasys status")
     assert "192.0.2.254" in page.run_rest()
-    servers.follow("tutorial/first-cluster.md", "Start a web server")
+    servers.follow("guides/install.md", "Start a web server")
     servers.wait_redundant("web")
     run_inline(page, "n2# hasys doctor what-if", "policy gateway assumes")
 

@@ -28,15 +28,22 @@ def servers(cluster: Servers) -> Servers:
     return reset_web(cluster)
 
 
-@pytest.mark.page("guides/manifests.md")
+@pytest.mark.page(
+    "guides/own-program.md",
+    "Write a manifest",
+    "Check the group",
+    "Change the manifest",
+    "Remove or replace a resource",
+    "Delete the group",
+)
 def test_manifests(servers: Servers, page: Reader) -> None:
     page.run_through("--dry-run")
-    assert "intranet" not in servers["n1"].run("hasys get groups").output
+    assert "intranet" not in servers["n1"].run("hasys config get groups").output
     assert "200 OK" in page.run_through("curl")
     assert "Running" in page.run_through("hasys describe")
     run_inline(page, "n1# hasys retry intranet")
-    assert "intranet-ip" in page.run_through("hasys get resources")
-    assert "web" not in page.run_through("hasys get groups")
+    assert "intranet-ip" in page.run_through("hasys config get resources")
+    assert "web" not in page.run_through("hasys config get groups")
     assert "status:" in page.run_through("-o yaml")
 
     page.run_through("--wait")
@@ -44,29 +51,35 @@ def test_manifests(servers: Servers, page: Reader) -> None:
     page.run_through("previous.yaml --wait")
     assert LISTING in servers.get("http://192.0.2.101:8081/")
     run_inline(page, "n1# sed -i s/8082/8081/ intranet.yaml")
-    run_inline(page, "n1# EDITOR='sed -i s/8081/8083/' hasys edit app/intranet-app", "configured")
+    run_inline(page, "n1# EDITOR='sed -i s/8081/8083/' hasys config edit app/intranet-app", "configured")
     servers.wait_page("http://192.0.2.101:8083/", LISTING)
 
     assert "VirtualIP/intranet-ip pruned" in page.run_through("--prune --wait")
     assert LISTING in servers.get("http://192.0.2.102:8081/")
     assert servers.get("http://192.0.2.101:8081/") == ""
-    run_inline(page, "n1# hasys delete virtualip intranet-vip", "intranet-app", status=1)
+    run_inline(page, "n1# hasys config delete virtualip intranet-vip", "intranet-app", status=1)
 
     page.run_rest()
     assert servers.get("http://192.0.2.102:8081/") == ""
-    run_inline(page, "n1# hasys docs examples/database.yaml | grep kind:", "Group")
+    run_inline(page, "n1# hasys help examples/database.yaml | grep kind:", "Group")
 
 
-@pytest.mark.page("guides/monitors.md")
+@pytest.mark.page(
+    "guides/own-program.md",
+    "Add a monitor",
+    "See the results of a monitor",
+    "Recover automatically when a program hangs",
+    "Remove a monitor",
+)
 def test_monitors(servers: Servers, page: Reader) -> None:
-    assert "passed" in page.run_through("hasys try -f")
+    assert "passed" in page.run_through("hasys doctor monitor -f")
     assert "page" in page.run_through("hasys status")
-    assert "passed" in page.run_through("hasys try page")
+    assert "passed" in page.run_through("hasys doctor monitor page")
 
     hung = servers["n1"].run(f"echo {WEB_SERVER_PID}").output.strip()
     servers["n1"].run(f"kill -STOP {hung}")
     servers.wait_success("n1", "hasys events web | grep MonitorFailed")
-    run_inline(page, "n1# hasys try page", status=1)
+    run_inline(page, "n1# hasys doctor monitor page", status=1)
     run_inline(page, "n1# hasys status", "Failed")
     servers["n1"].run(f"kill -0 {hung}")  # An alert restarts nothing.
 
@@ -120,7 +133,7 @@ def test_failover_policies(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n2"
 
 
-@pytest.mark.page("guides/group-placement.md")
+@pytest.mark.page("advanced/group-placement.md", "Keep a group with another", "Keep groups apart", "Remove a rule")
 def test_group_placement(servers: Servers, page: Reader) -> None:
     page.run_through("hasys switchover web")
     assert servers.wait_redundant("reports", "n2")["active"] == "n2"
@@ -128,8 +141,8 @@ def test_group_placement(servers: Servers, page: Reader) -> None:
 
     page.run_through("apply -f apart.yaml")
     servers.wait_success("n1", "hasys events reports | grep 'from n2 to n1'")
-    assert "must run apart from web" in " ".join(page.run_through("hasys what-if").split())
-    run_inline(page, "n1# hasys delete group web", "spec.placement", status=1)
+    assert "must run apart from web" in " ".join(page.run_through("hasys doctor what-if").split())
+    run_inline(page, "n1# hasys config delete group web", "spec.placement", status=1)
     page.run_rest()
     assert servers.get(WEB) == "Hello from n2"
 
@@ -169,13 +182,13 @@ def test_networks(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n1"
 
 
-@pytest.mark.page("guides/group-dependencies.md")
+@pytest.mark.page("advanced/group-placement.md", "Start one group after another", "Remove the dependency")
 def test_group_dependencies(servers: Servers, page: Reader) -> None:
     servers.create_database()
-    assert "- db" in page.run_through("hasys get group")
+    assert "- db" in page.run_through("hasys config get group")
     page.run_through("hasys status")
 
-    run_inline(page, "n1# hasys delete group db", "web", status=1)
+    run_inline(page, "n1# hasys config delete group db", "web", status=1)
     run_inline(page, "n1# hasys stop db", "web", "Stop db anyway", answers="y")
     assert servers.get(WEB) == "Hello from n1"
     run_inline(page, "n1# hasys switchover web", "db", status=1)
@@ -187,5 +200,5 @@ def test_group_dependencies(servers: Servers, page: Reader) -> None:
     servers.wait_page(WEB, "Hello")
 
     page.run_rest()
-    run_inline(page, "n1# hasys delete group db")
+    run_inline(page, "n1# hasys config delete group db")
     assert "Hello" in servers.get(WEB)

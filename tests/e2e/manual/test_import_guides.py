@@ -68,13 +68,13 @@ def _install(servers: Servers, directory: str, files: Mapping[str, str]) -> None
         servers[node].run(f"chmod -R 755 {directory}")
 
 
-@pytest.mark.page("guides/migrate-from-safekit.md")
+@pytest.mark.page("guides/migrate-from-hasys-v5.md", "Migrate from SafeKit")
 def test_migrate_from_safekit(servers: Servers, page: Reader) -> None:
     n1, n2, url = servers["n1"], servers["n2"], "http://192.0.2.107:8107/order"
     _install(servers, "/opt/safekit", SAFEKIT_FILES)
     n1.run("echo current >/srv/shop/order && ip address add 192.0.2.107/24 dev eth0")
     n2.run("echo outdated >/srv/shop/order")
-    page.run_through("hasys import")
+    page.run_through("hasys config import")
     expect_phrases(page, run_inline(servers, "n1", "cat shop.yaml"), "Not translated", "Differences in behavior")
     page.run_through("hasys status")
     servers.wait_page(url, "current")
@@ -88,15 +88,15 @@ def test_migrate_from_safekit(servers: Servers, page: Reader) -> None:
     page.run_rest()
     servers.wait_success("n2", "test -e /run/shop.pid")
     servers.wait_page(url, "current")
-    n1.run("hasys delete group shop")
+    n1.run("hasys config delete group shop")
 
 
-@pytest.mark.page("guides/migrate-from-hasys-v5.md")
+@pytest.mark.page("guides/migrate-from-hasys-v5.md", "Migrate from HA_SYS", "Keep using command files")
 def test_migrate_from_hasys_v5(servers: Servers, page: Reader) -> None:
     n1, url = servers["n1"], "http://192.0.2.106:8106/hostname"
     _install(servers, "/usr/local/lib/erp", HA_SYS_FILES)
     _install(servers, "/usr/local/bin", {"condition.sh": "#!/bin/sh\n"})
-    page.run_through("hasys import")
+    page.run_through("hasys config import")
     expect_phrases(page, run_inline(servers, "n1", "cat erp.yaml"), "DSYNC_RECONNECT_COUNT")
     n1.run("ip address add 192.0.2.106/24 dev eth0")
     servers.wait_success("n1", "hasys apply -f erp.yaml --dry-run 2>&1 | grep 'outside of hasys'")

@@ -39,9 +39,9 @@ def versions(servers: Servers) -> dict[str, str]:
     "Get the package",
     "Debian and Ubuntu",
     "Red Hat and its derivatives",
-    "Open the firewall",
-    "Create the cluster",
-    "Check the result",
+    "Open the firewall ports",
+    "Create a cluster with a witness",
+    "Check the cluster",
 )
 def test_install_behind_firewalls(servers: Servers, page: Reader) -> None:
     servers.boot("n1", software=["firewalld", "ufw"], installed=False)
@@ -54,7 +54,7 @@ def test_install_behind_firewalls(servers: Servers, page: Reader) -> None:
     run(servers, "n1", "ufw --force enable")  # A reload of firewalld would delete the chains of ufw.
     page.run_through("hasys init")
     servers["n1"].run("test -f /etc/hasys/shop/ca/ca.key")
-    page.outputs.append(run(servers, "n1", "hasys invite n2"))
+    page.outputs.append(run(servers, "n1", "hasys node invite n2"))
     assert has_message(page.run_through("n2# hasys join"), "join.cluster_not_ready")
     assert "hasys protect" in page.run_through("w# hasys join")
     assert "hasys protect" in page.run_through("hasys status")
@@ -78,9 +78,9 @@ def test_mistyped_address_is_reported_and_undone(servers: Servers, page: Reader)
     servers.wait_redundant("web")
 
 
-@pytest.mark.page("guides/uninstall.md", "Remove a pip installation")
+@pytest.mark.page("reference/packages.md", "Remove a pip installation")
 @pytest.mark.page("advanced/upgrade-and-rollback.md", "Upgrade a pip installation")
-@pytest.mark.page("guides/install.md", "With pip", "Distribute the keys without tokens")
+@pytest.mark.page("reference/packages.md", "Install with pip", "Distribute the keys without tokens")
 def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tmp_path: Path) -> None:
     wheel = max(servers.images.package.parent.glob("hasys-*.whl"), key=lambda path: path.stat().st_mtime)
     servers.boot("n1", software=["python3-venv"], installed=False)
@@ -99,17 +99,18 @@ def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tm
     shutil.copy(later_wheel(wheel, tmp_path), root / "root")
     upgrade = Reader(servers, "advanced/upgrade-and-rollback.md", ["Upgrade a pip installation"])
     upgrade.run_through("pip install")
-    assert run(servers, "n1", "hasys upgrade --dry-run").count("would be restarted") == 3
+    assert run(servers, "n1", "hasys node upgrade --dry-run").count("would be restarted") == 3
     assert versions(servers)["n1"] != LATER_VERSION
     assert has_message(upgrade.run_rest(), "renew.restarted", node="n1", role="agent")
     upgrade.assert_finished()
     servers.wait_success("n1", f"hasys status | grep '^n1 .*{LATER_VERSION}'")
-    assert has_message(run(servers, "n1", "hasys upgrade"), "renew.up_to_date", node="n1")
+    assert has_message(run(servers, "n1", "hasys node upgrade"), "renew.up_to_date", node="n1")
     assert servers["n1"].run(WEB_PROCESS).output == web_process
     servers.wait_redundant("web")
 
-    uninstall = Reader(servers, "guides/uninstall.md", ["Remove a pip installation", "Check the result"])
-    uninstall.run_through("hasys uninstall", answers="y")
+    uninstall = Reader(servers, "reference/packages.md", ["Remove a pip installation"])
+    uninstall.remaining += Reader(servers, "guides/install.md", ["Check the removal"]).remaining
+    uninstall.run_through("hasys node uninstall", answers="y")
     servers.wait_page(WEB, "Hello from n2")
     assert "0 loaded units" in uninstall.run_rest()
     uninstall.assert_finished()
@@ -160,13 +161,7 @@ def test_rolling_upgrade(servers: Servers, pages: Reader) -> None:
     assert servers.get(WEB) == "Hello from n2"
 
 
-@pytest.mark.page(
-    "guides/uninstall.md",
-    "Remove hasys from one server",
-    "Release the services and their data",
-    "Remove the software",
-    "Check the result",
-)
+@pytest.mark.page("guides/install.md", "Remove hasys from one server", "Remove the whole cluster", "Check the removal")
 def test_uninstall(servers: Servers, page: Reader) -> None:
     servers.create_cluster(["postgresql"])
     servers.create_web()
@@ -179,14 +174,14 @@ def test_uninstall(servers: Servers, page: Reader) -> None:
     wait_state(servers, "n3", "Ready")
     run(servers, "n1", "hasys switchover web --to n3")
 
-    run(servers, "n3", "hasys uninstall", status=1)
+    run(servers, "n3", "hasys node uninstall", status=1)
     assert servers.get(WEB) == "Hello from n3"
-    restart_command = run(servers, "n3", "hasys uninstall", answers="y").partition("again: ")[2].splitlines()[0]
+    restart_command = run(servers, "n3", "hasys node uninstall", answers="y").partition("again: ")[2].splitlines()[0]
     servers.wait_page(WEB, "Hello from n1")
     run(servers, "n3", restart_command)
     wait_state(servers, "n3", "Ready")
 
-    page.run_through("hasys leave", answers="y")
+    page.run_through("hasys node leave", answers="y")
     page.run_through("n3# apt purge")
     wait_voting(servers, "n1", "n2", "w")
     assert servers.wait_success("n1", ORDERS).split() == ["keyboard"]

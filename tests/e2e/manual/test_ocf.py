@@ -18,15 +18,15 @@ mkdir -p /etc/hasys
 """Keeps what the guide writes away from the host."""
 
 
-@pytest.mark.page("guides/ocf.md")
-def test_nginx_with_its_packaged_configuration() -> None:
+@pytest.mark.page("advanced/ocf.md", "Run nginx", "Passwords")
+def test_nginx_with_its_packaged_configuration(request: pytest.FixtureRequest) -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
         for node in cluster.nodes:
             cluster.machine(node).run("sh", "-c", PRIVATE_DIRECTORIES)
-        page = Reader(LabShells(cluster), "guides/ocf.md")
+        page = Reader(LabShells(cluster), "advanced/ocf.md", request.node.get_closest_marker("page").args[1:])
         page.values["192.0.2.100"] = VIP
         page.skip("apt install", "the lab's machines share the packages of the host")
         page.skip("systemctl disable", "the lab's machines have no systemd")

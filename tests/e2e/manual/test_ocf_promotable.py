@@ -11,10 +11,10 @@ from tests.support.promotable.service import promotable_service
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600)]
 
 
-@pytest.mark.page("guides/ocf-promotable.md")
+@pytest.mark.page("advanced/ocf-promotable.md")
 def test_promotable_redis() -> None:
     with promotable_service(Redis()) as service:
-        page = Reader(LabShells(service.cluster), "guides/ocf-promotable.md")
+        page = Reader(LabShells(service.cluster), "advanced/ocf-promotable.md")
         page.values["192.0.2.170"] = VIP
         page.skip("apt install", "the lab's machines share the packages of the host")
         page.skip("systemctl disable", "the lab's machines have no systemd")

@@ -1,4 +1,4 @@
-"""Follow the guides to operating a cluster. They share one cluster, which runs the tutorial's group ``web``."""
+"""Follow the guides to operating a cluster. They share one cluster, which runs the manual's group ``web``."""
 
 from __future__ import annotations
 

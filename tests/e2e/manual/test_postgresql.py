@@ -35,9 +35,15 @@ def _wait_until_released(servers: Servers, *names: str) -> None:
         servers.wait_success(name, "grep -x auto /etc/postgresql/15/main/start.conf")
 
 
-@pytest.mark.page("guides/postgresql.md")
+@pytest.mark.page(
+    "advanced/postgresql-layouts.md", "Choose each parameter yourself", "Use a manifest, or add a read-only address"
+)
+@pytest.mark.page("guides/postgresql.md", "Test a switchover")
+@pytest.mark.page("reference/postgresql-backup.md", "Restore a backup of another tool")
+@pytest.mark.page("guides/postgresql-backup.md", "Install a minor version of PostgreSQL")
+@pytest.mark.page("guides/postgresql.md", "Return PostgreSQL to systemd")
 @pytest.mark.parametrize("method", ["module", "manifest"])
-def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
+def test_postgresql(servers: Servers, pages: Reader, method: str) -> None:
     servers.boot("n1", software=["postgresql"])
     servers.create_cluster()
     n1, n2 = servers["n1"], servers["n2"]
@@ -45,54 +51,54 @@ def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
     n1.run(f"{LOCAL_PSQL} -c \"create user app password 'secret'\" -c 'create database shop owner app'")
     n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
 
-    page.run_through("n2# apt install")
+    pages.run_through("n2# apt install")
     n2.run(f"install -d -o postgres {ARCHIVE}")
-    install_module = next(step.text for step in page.remaining if "hasys module install" in step.label)
+    install_module = next(step.text for step in pages.remaining if "hasys protect --module" in step.label)
     if method == "module":
-        page.skip("hasys new postgresql", "the page offers it as an alternative")
-        page.run_through("hasys module install")
+        pages.skip("hasys new postgresql", "the page offers it as an alternative")
+        pages.run_through("hasys protect --module")
         n1.run(f"{LOCAL_PSQL} -c \"alter role postgres password 'secret'\"")
         n1.run("umask 077 && echo '*:*:*:postgres:secret' >.pgpass")  # Replaces the prompt of psql.
     else:
-        page.skip("hasys module install", "the page offers it as an alternative")
-        page.run_through("hasys new postgresql")
+        pages.skip("hasys protect --module", "the page offers it as an alternative")
+        pages.run_through("hasys new postgresql")
     assert _orders(servers) == ["keyboard"]
     servers.wait_redundant("db")
-    page.run_through("--to n2")
+    pages.run_through("--to n2")
     n1.run(_insert("mouse"))
-    page.run_until("--to n1")
+    pages.run_until("--to n1")
     servers.wait_redundant("db")
-    page.run_through("hasys status")
+    pages.run_through("hasys status")
     assert n2.run(f"{CLIENT_PSQL} 'show work_mem'").output.strip() == "7MB"
 
     servers.wait_redundant("db")
     leave_only_outdated_replica(servers, "db", "n1", "n2", _insert("lost"))
-    expect_phrases(page, run_inline(servers, "n2", "hasys status"), "Blocked", "n1")
-    page.run_through("hasys failover")
+    expect_phrases(pages, run_inline(servers, "n2", "hasys status"), "Blocked", "n1")
+    run_inline(servers, "n2", "hasys failover db --force --accept-loss --to n2")
     assert _orders(servers) == ["keyboard", "mouse"]
     n1.power_on()
     servers.wait_redundant("db")
-    page.run_through("--to n1")
+    run_inline(servers, "n2", "hasys switchover db --to n1")
 
     servers.wait_redundant("db")
-    _restore_to_point_in_time(servers, page)
+    _restore_to_point_in_time(servers, pages)
     if method == "module":
-        page.skip("hasys apply", "the page says to install the module again")
+        pages.skip("hasys apply", "the page says to install the module again")
         result = servers.type("n1", install_module)
         assert result.status == 0, result.output
     else:
-        n1.run("grep 'firstCopy: n1' db.yaml")
-        page.run_through("hasys apply")
+        n1.run("grep 'initialPrimary: n1' db.yaml")
+        pages.run_through("hasys apply")
     assert _orders(servers) == ["keyboard", "monitor", "mouse"]
     servers.wait_redundant("db")
-    expect_phrases(page, run_inline(servers, "n2", "hasys quarantine list"), "db/")
+    expect_phrases(pages, run_inline(servers, "n2", "hasys data quarantine list"), "db/")
 
-    page.run_through("n2# apt upgrade")
+    pages.run_through("n2# apt upgrade")
     servers.wait_redundant("db")
-    page.run_through("n1# apt upgrade")
+    pages.run_through("n1# apt upgrade")
     assert _orders(servers) == ["keyboard", "monitor", "mouse"]
 
-    page.run_rest()
+    pages.run_rest()
     count = n2.run(f"{LOCAL_PSQL} shop -q -c \"insert into orders values ('cable')\" -c 'select count(*) from orders'")
     assert count.output.strip() == "4"
 
@@ -107,7 +113,7 @@ def _restore_to_point_in_time(servers: Servers, page: Reader) -> None:
     segment = n1.run(f"{LOCAL_PSQL} -c 'select pg_walfile_name(pg_switch_wal())'").output.strip()
     servers.wait_success("n1", f"test -f {DATA}/pg_wal/archive_status/{segment}.done")
 
-    page.run_through("hasys delete group")
+    page.run_through("hasys config delete group")
     _wait_until_released(servers, "n1", "n2")
     n1.run(f"mv {DATA} {DATA}.old && mv {BACKUP} {DATA} && {AS_POSTGRES} touch {DATA}/recovery.signal")
     n1.run(f'echo "{RECOVERY_SETTINGS}" >>{DATA}/postgresql.auto.conf')

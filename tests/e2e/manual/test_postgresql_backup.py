@@ -16,33 +16,36 @@ PGBACKREST = f"{AS_POSTGRES} pgbackrest --stanza=db --repo1-path=/mnt/backup/pgb
 MOUNT = "mount /dev/sdb /mnt/backup"
 
 
-@pytest.mark.page("guides/postgresql-backup.md")
-def test_postgresql_backup(share: str, servers: Servers, page: Reader) -> None:
+@pytest.mark.page(
+    "guides/postgresql-backup.md", "Set up pgBackRest", "Check the backups", "Change the schedule", "Turn backups off"
+)
+@pytest.mark.page("reference/postgresql-backup.md", "Use another backup tool")
+def test_postgresql_backup(share: str, servers: Servers, pages: Reader) -> None:
     servers.boot("n1", "n2", software=["postgresql", "pgbackrest"], shared_devices={"n1": share, "n2": share})
     servers.create_cluster()
     n1, n2 = servers["n1"], servers["n2"]
     n1.run(f"{LOCAL_PSQL} -c 'create database shop' -c \"alter role postgres password 'secret'\"")
     n1.run(f"{LOCAL_PSQL} shop -c \"create table orders as select 'keyboard' as item\"")
-    run_inline(servers, "n1", "hasys module install postgresql --group db --set address=192.0.2.120/24")
+    run_inline(servers, "n1", "hasys protect --module postgresql --group db --set address=192.0.2.120/24")
     servers.wait_redundant("db")
     n1.run(f"mkdir /mnt/backup && {MOUNT}")
     n2.run("mkdir /mnt/backup")
 
-    page.run_until("backup setup")
-    setup = page.remaining[0].text
-    expect_phrases(page, run_inline(servers, "n1", setup, status=1), "n2: ", "same repository", "--force")
+    pages.run_until("backup setup")
+    setup = pages.remaining[0].text
+    expect_phrases(pages, run_inline(servers, "n1", setup, status=1), "n2: ", "same repository", "--force")
     n2.run(MOUNT)
-    expect_phrases(page, page.run_through("backup setup"), "hasys postgresql restart db")
-    page.run_through("hasys postgresql restart", answers="y")
+    expect_phrases(pages, pages.run_through("backup setup"), "hasys postgresql restart db")
+    pages.run_through("hasys postgresql restart", answers="y")
     servers.wait_success("n1", "hasys events | grep 'completed a backup'")
-    n1.run("hasys get postgresql -o yaml | grep 'keepFull: 2'")
+    n1.run("hasys config get postgresql -o yaml | grep 'keepFull: 2'")
     servers.wait_redundant("db")
-    page.run_through("hasys postgresql status")
-    expect_phrases(page, page.outputs[-1], "Working", "Last backup: 20")
+    pages.run_through("hasys postgresql status")
+    expect_phrases(pages, pages.outputs[-1], "Working", "Last backup: 20")
     servers.wait_success("n1", "hasys events | grep 'D, read from'")
-    page.run_through("--start-at")
+    pages.run_through("--start-at")
     run_inline(servers, "n1", "hasys module upgrade db")
-    n1.run("hasys get postgresql -o yaml | grep 'keepFull: 4'")
+    n1.run("hasys config get postgresql -o yaml | grep 'keepFull: 4'")
 
     if servers.wait_redundant("db")["active"] != "n1":
         run_inline(servers, "n1", "hasys switchover db --to n1")
@@ -56,9 +59,9 @@ def test_postgresql_backup(share: str, servers: Servers, page: Reader) -> None:
     run_inline(servers, "n1", "hasys switchover db --to n1")
     servers.wait_redundant("db")
 
-    page.run_through("backup disable")
+    pages.run_through("backup disable")
     servers.wait_success("n1", "hasys events | grep 'no longer archives'")
-    _back_up_from_another_machine(servers, page)
+    _back_up_from_another_machine(servers, pages)
 
 
 def _lose_the_primary_while_it_cannot_archive(servers: Servers) -> None:

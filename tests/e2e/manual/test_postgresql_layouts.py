@@ -31,7 +31,7 @@ def _add_order(servers: Servers, layout: Layout) -> str:
     return servers.wait_success("n2", command).strip()
 
 
-@pytest.mark.page("guides/postgresql-layouts.md", "Protect the database", "What happens to the unit")
+@pytest.mark.page("advanced/postgresql-layouts.md", "Protect the database", "What happens to the unit")
 @pytest.mark.parametrize("layout", [RED_HAT, PGDG, OWN_UNIT], ids=["red-hat", "pgdg", "own-unit"])
 def test_installation_with_a_unit(servers: Servers, page: Reader, layout: Layout) -> None:
     _prepare(servers, layout)
@@ -43,7 +43,7 @@ def test_installation_with_a_unit(servers: Servers, page: Reader, layout: Layout
     n1.run(f"rm {port_setting} && systemctl daemon-reload")
     assert layout.data in run_inline(servers, "n1", "hasys new postgresql --address 192.0.2.120/24")
     if layout is not OWN_UNIT:  # The module asks for the directory of a unit with another name.
-        n1.run("hasys module install postgresql --group db --set address=192.0.2.120/24 --out module.yaml")
+        n1.run("hasys protect --module postgresql --group db --set address=192.0.2.120/24 --save-to module.yaml")
         n1.run(f"grep 'cluster: .*{layout.data}' module.yaml")
 
     page.run_through("hasys protect")
@@ -76,7 +76,7 @@ def test_installation_with_a_unit(servers: Servers, page: Reader, layout: Layout
         assert "hasys" not in server.run(f"systemctl cat {layout.unit}").output
 
 
-@pytest.mark.page("guides/postgresql-layouts.md", "Programs in another directory")
+@pytest.mark.page("advanced/postgresql-layouts.md", "Programs in another directory")
 def test_installation_without_a_unit(servers: Servers, page: Reader) -> None:
     _prepare(servers, NO_UNIT)
     error = run_inline(servers, "n1", "hasys new postgresql --cluster /srv/pgdata/ --address 192.0.2.120/24", status=1)

@@ -8,7 +8,7 @@ from tests.e2e.manual.servers import Servers
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-@pytest.mark.page("guides/postgresql-pooler.md")
+@pytest.mark.page("advanced/postgresql-pooler.md")
 def test_postgresql_pooler(servers: Servers, page: Reader) -> None:
     servers.create_cluster(software=["postgresql", "pgbouncer"])
     servers.create_database()

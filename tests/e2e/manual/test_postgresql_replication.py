@@ -10,13 +10,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 PSQL = "psql -h 192.0.2.120 -U postgres -At -c"
 
 
-@pytest.mark.page("guides/postgresql-replication.md")
+@pytest.mark.page("advanced/postgresql-replication.md")
 def test_postgresql_replication(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", "w", software=["postgresql"])
-    tutorial = Reader(servers, "tutorial/first-cluster.md", ["Create the cluster"])
-    tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
-    tutorial.values |= {"witness w": "node w", "hasys init": "hasys init --profile wan"}
-    tutorial.run_rest()
+    guide = Reader(servers, "guides/install.md", ["Create a cluster with a witness"])
+    guide.values |= {"witness w": "node w", "hasys init": "hasys init --profile wan"}
+    guide.run_rest()
     servers.create_database()
     n1 = servers["n1"]
 
@@ -33,4 +32,4 @@ def test_postgresql_replication(servers: Servers, page: Reader) -> None:
     page.run_through("hasys switchover")
     assert n1.run(f"{PSQL} 'select item from orders'").output.strip() == "1"
     page.run_rest()
-    assert "remoteSynchronous: Fallback" in n1.run("hasys get postgresql db-server -o yaml").output
+    assert "remoteSynchronous: Fallback" in n1.run("hasys config get postgresql db-server -o yaml").output

@@ -16,14 +16,19 @@ def _orders(servers: Servers) -> list[str]:
     return servers["n2"].run(f"{CLIENT_PSQL} 'select item from orders order by item'").output.split()
 
 
-@pytest.mark.page("guides/postgresql-restore.md")
+@pytest.mark.page(
+    "guides/postgresql-backup.md",
+    "Restore to a point in time",
+    "Restore PostgreSQL onto new servers",
+    "Test a backup with a drill",
+)
 def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", software=["postgresql", "pgbackrest"], shared_devices={"n1": share, "n2": share})
     servers.create_cluster()
     n1, n2 = servers["n1"], servers["n2"]
     n1.run(f"{LOCAL_PSQL} -c 'create database shop' -c \"alter role postgres password 'secret'\"")
     n1.run(f"{LOCAL_PSQL} shop -c \"create table orders as select 'keyboard' as item\"")
-    run_inline(servers, "n1", "hasys module install postgresql --group db --set address=192.0.2.120/24")
+    run_inline(servers, "n1", "hasys protect --module postgresql --group db --set address=192.0.2.120/24")
     for machine in (n1, n2):
         machine.run("mkdir /mnt/backup && mount /dev/sdb /mnt/backup")
     servers.wait_redundant("db")
@@ -42,7 +47,7 @@ def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
     n1.run(f"{CLIENT_PSQL} 'drop table orders'")
     expect_phrases(page, page.run_through("--time", answers="y"), "last commit: 20", "db is restored and runs on n1")
     assert _orders(servers) == ["keyboard", "mouse"]
-    expect_phrases(page, page.run_through("hasys quarantine list"), "replaced by backup")
+    expect_phrases(page, page.run_through("hasys data quarantine list"), "replaced by backup")
     servers.wait_redundant("db")
 
     run_inline(servers, "n1", "hasys postgresql restore db --latest </dev/null", status=1)
@@ -51,11 +56,11 @@ def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
 
     n1.run(f"{CLIENT_PSQL} \"insert into orders values ('cable')\"")
     run_inline(servers, "n1", "hasys postgresql backup run db")
-    run_inline(servers, "n1", "hasys delete group db")
+    run_inline(servers, "n1", "hasys config delete group db")
     for name in ("n1", "n2"):
         servers.wait_success(name, "grep -x auto /etc/postgresql/15/main/start.conf")
         servers[name].run("pg_dropcluster 15 main && pg_createcluster --start 15 main")
-    page.run_through("hasys module install")
+    page.run_through("hasys protect --module")
     servers.wait_redundant("db")
     expect_phrases(page, page.run_through("backup setup"), "belongs to another database")
     expect_phrases(page, page.run_through("--latest"), "db is not backed up")

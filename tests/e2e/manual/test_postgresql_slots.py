@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 PSQL = "cd / && runuser -u postgres -- psql -At -v ON_ERROR_STOP=1"
 
 
-@pytest.mark.page("guides/postgresql-slots.md")
+@pytest.mark.page("advanced/postgresql-slots.md")
 def test_postgresql_slots(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", software=["postgresql"])
     servers.create_cluster()

@@ -2,13 +2,14 @@
 
 import pytest
 
+from tests.e2e.manual.expectations import run_inline
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 CLIENT_PSQL = "PGPASSWORD=secret PGCONNECT_TIMEOUT=2 psql -h 192.0.2.120 -U postgres -Atq shop"
-IS_IN_SYNC = "hasys get postgresql --group db | grep {}:InStep"
+IS_IN_SYNC = "hasys get postgresql --group db | grep {}:InSync"
 EXISTING_SETUP = """set -e
 echo 'ko_KR.UTF-8 UTF-8' >>/etc/locale.gen; locale-gen
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db.example -keyout /etc/ssl/private/db.key -out /etc/ssl/db.crt
@@ -21,7 +22,7 @@ runuser -u postgres -- psql shop -c "alter role postgres password 'secret'; crea
 """A locale, an extension and a certificate that a default installation on the other server would lack."""
 
 
-@pytest.mark.page("guides/postgresql-two-nodes.md")
+@pytest.mark.page("guides/postgresql.md", "Protect PostgreSQL")
 def test_postgresql_on_two_nodes(servers: Servers, page: Reader) -> None:
     servers.boot("n1", software=["postgresql", "postgresql-15-cron", "locales"])
     servers.boot("n2")
@@ -32,9 +33,9 @@ def test_postgresql_on_two_nodes(servers: Servers, page: Reader) -> None:
     servers.wait_success("n1", IS_IN_SYNC.format("n2"))
     page.run_through("hasys postgresql status")
     n1.run(f"{CLIENT_PSQL} -c 'insert into t values (1)'")
-    print(servers.wait_success("n1", "hasys diff db | grep 'no differences'"))
+    print(servers.wait_success("n1", "hasys doctor diff db | grep 'no differences'"))
     n1.power_off()
-    page.run_through("hasys failover", answers="y")
+    run_inline(servers, "n2", "hasys failover db --force --to n2", answers="y")
     count = servers.wait_success("n2", f"{CLIENT_PSQL} -c 'insert into t values (2)' -c 'select count(*) from t'")
     assert count.strip() == "2"
     servers["n2"].run(f"PGSSLMODE=verify-ca PGSSLROOTCERT=/etc/ssl/db.crt {CLIENT_PSQL} -c 'select 1'")

@@ -29,7 +29,13 @@ def _state(servers: Servers) -> list[str]:
 
 
 @requires_postgresql(17)
-@pytest.mark.page("guides/postgresql-upgrade.md")
+@pytest.mark.page(
+    "guides/postgresql-backup.md",
+    "Rehearse the upgrade",
+    "Run the upgrade",
+    "Roll back the upgrade",
+    "Finish the upgrade",
+)
 def test_major_upgrade(servers: Servers, page: Reader) -> None:
     servers.create_cluster(software=["postgresql"])
     n1 = servers["n1"]
@@ -39,7 +45,7 @@ def test_major_upgrade(servers: Servers, page: Reader) -> None:
     n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
     # Recent minor releases give each column the option pg_attver, which an earlier build of version 17 rejects.
     n1.run(f"{LOCAL_PSQL} shop -c \"update pg_attribute set attoptions = null where attrelid = 'orders'::regclass\"")
-    run_inline(servers, "n1", "hasys module install postgresql --group db --set address=192.0.2.120/24")
+    run_inline(servers, "n1", "hasys protect --module postgresql --group db --set address=192.0.2.120/24")
     servers.wait_redundant("db")
     for name in ("n1", "n2"):
         _install_version_17(servers, name)
@@ -56,10 +62,10 @@ def test_major_upgrade(servers: Servers, page: Reader) -> None:
     servers.wait_redundant("db")
     page.run_through("hasys postgresql status")
 
-    page.run_through("--rollback", answers="y")
+    page.run_through("--undo", answers="y")
     assert _state(servers) == ["15|7MB|keyboard"]
     assert servers.wait_redundant("db")["active"] == "n2"
-    expect_phrases(page, page.run_through("hasys quarantine list"), "rolled back")
+    expect_phrases(page, page.run_through("hasys data quarantine list"), "rolled back")
 
     page.run_through("--to 17", answers="y")
     servers.wait_redundant("db")

@@ -70,7 +70,7 @@ def test_two_nodes_without_a_witness_continue_after_ctrl_c(images: Images) -> No
         servers = Servers(lab, images)
         servers.boot("n1", "n2")
         servers.follow("guides/two-servers.md", "Create a cluster with manual failover")
-        servers.follow("tutorial/first-cluster.md", "Start a web server")
+        servers.follow("guides/install.md", "Start a web server")
         servers.wait_success("n1", "hasys rolling --dry-run --reboot")
         command = "echo run >>/root/runs; timeout 200 sh -c 'until [ -e /root/go ]; do sleep 1; done' && hasys renew"
         for name in ("n1", "n2"):

@@ -51,43 +51,49 @@ def _orders(servers: Servers, address: str, machine: str = "n2") -> list[str]:
     return servers[machine].run(_sql(address, "select item from orders order by item")).output.split()
 
 
-@pytest.mark.page("guides/protect-a-service.md")
-def test_protect_a_service(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("guides/mariadb.md", "Protect MariaDB", "Check the replication")
+@pytest.mark.page("guides/protect-a-service.md", "Protect an application")
+@pytest.mark.page("guides/web-and-file-servers.md", "Protect nginx or Apache")
+@pytest.mark.page("guides/protect-a-service.md", "Protect one service", "Use a module")
+@pytest.mark.page("guides/storage.md", "Keep a service's data on DRBD")
+@pytest.mark.page("reference/modules.md")
+@pytest.mark.page("guides/protect-a-service.md", "Remove the protection")
+def test_protect_a_service(servers: Servers, pages: Reader) -> None:
     address = "192.0.2.125"
     refusal = run_inline(servers, "n1", f"hasys protect mariadb --address {address} --yes", status=1)
-    expect_phrases(page, refusal, "/etc/mysql/mariadb.conf.d/50-server.cnf:")
-    expect_phrases(page, page.run_through("--dry-run"), "install the packages mariadb-server")
+    expect_phrases(pages, refusal, "/etc/mysql/mariadb.conf.d/50-server.cnf:")
+    expect_phrases(pages, pages.run_through("--dry-run"), "install the packages mariadb-server")
     servers["n2"].run("! getent passwd mysql")
     servers["n1"].run("systemctl is-active mariadb && systemctl is-enabled mariadb")
-    page.run_through("hasys protect mariadb")
+    pages.run_through("hasys protect mariadb")
     assert _orders(servers, address) == ["keyboard"]
 
     servers.wait_redundant("crm")
-    expect_phrases(page, page.run_through("hasys directory status"), "n2 InStep")
-    expect_phrases(page, run_inline(servers, "n2", "hasys quarantine list"), "crm/crm-data")
-    page.run_through("--to n2")
+    expect_phrases(pages, pages.run_through("hasys data status"), "n2 InSync")
+    expect_phrases(pages, run_inline(servers, "n2", "hasys data quarantine list"), "crm/crm-data")
+    pages.run_through("--to n2")
     servers["n1"].run(_sql(address, "insert into orders values ('mouse')"))
-    page.run_through("--to n1")
+    pages.run_through("--to n1")
     assert _orders(servers, address) == ["keyboard", "mouse"]
 
-    page.skip("--group shop", "tests/e2e/applications/test_discovery.py takes it on a server that runs the shop")
-    _protect_web_server(servers, page)
+    pages.skip("--group shop", "tests/e2e/applications/test_discovery.py takes it on a server that runs the shop")
+    _protect_web_server(servers, pages)
 
     servers.write("n1", "/etc/systemd/system/myapp.service", MYAPP_UNIT)
     servers["n1"].run("echo 'my page' >/srv/myapp/index.html && systemctl enable --now myapp")
-    page.run_through("hasys protect myapp")
+    pages.run_through("hasys protect myapp")
     servers.wait_redundant("myapp")
     run_inline(servers, "n1", "hasys switchover myapp --to n2")
     servers.wait_page("http://192.0.2.124:8000/", "my page")
 
-    page.run_through("hasys module show")
+    pages.run_through("hasys module show")
     for step in ("n1# apt install -y drbd-utils", "n2# apt install -y drbd-utils", "data=volume"):
-        page.skip(step, "the lab's kernel has no DRBD; tests/e2e/vm covers volumes")
+        pages.skip(step, "the lab's kernel has no DRBD; tests/e2e/vm covers volumes")
 
-    page.run_through("--set socket")
+    pages.run_through("--set socket")
     assert _orders(servers, address) == ["keyboard", "mouse"]
 
-    page.run_rest()
+    pages.run_rest()
     assert _orders(servers, "192.0.2.11") == ["keyboard", "mouse"]
     assert servers["n2"].run(f"ping -c 1 -W 1 {address}", check=False).status != 0
     assert servers["n1"].run("systemctl show --value -p Restart mariadb").output.strip() != "no"
@@ -111,29 +117,36 @@ def _protect_web_server(servers: Servers, page: Reader) -> None:
     assert servers.get("http://192.0.2.11/") == ""
 
 
-@pytest.mark.page("guides/directories.md")
-def test_directories(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("guides/storage.md", "Watch the initial sync")
+@pytest.mark.page("guides/mariadb.md", "Back up or dump MariaDB")
+@pytest.mark.page("guides/storage.md", "Verify the replicas of a directory")
+@pytest.mark.page("reference/directories.md")
+@pytest.mark.page("guides/storage.md", "Replicate files without a service")
+def test_directories(servers: Servers, pages: Reader) -> None:
     address = "192.0.2.170"
-    page.run_through("apt install")
+    run_inline(servers, "n2", "apt install mariadb-server")
     for name in ("n1", "n2"):
         servers.write(name, "/etc/mysql/mariadb.conf.d/90-shop.cnf", LISTEN_ON_ALL_ADDRESSES)
-    page.run_through("hasys apply")
+    run_inline(servers, "n1", "hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24")
+    run_inline(servers, "n1", "systemctl disable --now mariadb")
+    run_inline(servers, "n2", "systemctl disable --now mariadb")
+    run_inline(servers, "n1", "hasys apply -f data.yaml --wait")
     assert _orders(servers, address) == ["keyboard"]
 
     servers.wait_redundant("data")
-    page.run_through("--to n2")
+    pages.run_through("--to n2")
     servers["n1"].run(_sql(address, "insert into orders values ('mouse')"))
-    page.run_through("--to n1")
+    pages.run_through("--to n1")
     assert _orders(servers, address) == ["keyboard", "mouse"]
     servers.wait_redundant("data")
     servers["n2"].run("test -f /var/lib/mysql/shop/orders.ibd && ! touch /var/lib/mysql/file")
-    servers["n1"].run("sed -i '/firstCopy/a\\  writeMode: WriteBack' data.yaml")
-    page.run_through("--to n2")
+    servers["n1"].run("sed -i '/initialPrimary/a\\  writeMode: WriteBack' data.yaml")
+    run_inline(servers, "n1", "hasys apply -f data.yaml && hasys switchover data --to n2")
     servers.wait_redundant("data")
-    page.run_through("--to n1")
-    assert "WriteBack" in run_inline(servers, "n1", "hasys get directories")
+    run_inline(servers, "n1", "hasys switchover data --to n1")
+    assert "WriteBack" in run_inline(servers, "n1", "hasys config get directories")
     servers.wait_redundant("data")
-    page.run_through("hasys directory compare")
+    pages.run_through("hasys data verify")
 
     servers["n1"].run(
         f"mkdir /var/lib/uploads && echo scan >/var/lib/uploads/a && echo '{SECOND_DIRECTORY}' >>data.yaml"
@@ -141,7 +154,8 @@ def test_directories(servers: Servers, page: Reader) -> None:
     servers["n2"].run("mkdir /var/lib/uploads && echo other >/var/lib/uploads/a")
     servers["n1"].run("sed -i 's/after: .data-data/&, data-config/' data.yaml")
     servers["n2"].run("echo '# of n2' >>/etc/mysql/debian.cnf")
-    page.run_through("hasys start")
+    run_inline(servers, "n1", "hasys apply -f data.yaml")
+    pages.run_through("hasys start")
     servers.wait_redundant("data")
     assert servers.wait_success("n2", "grep scan /var/lib/uploads/a").strip() == "scan"
     servers["n1"].run("cd /etc/mysql && sed -i '$a # edited' debian.cnf mariadb.conf.d/90-shop.cnf")
@@ -152,22 +166,23 @@ def test_directories(servers: Servers, page: Reader) -> None:
         servers[name].run("mkdir /usr/local/app")
     servers["n1"].run("cd /usr/local/app && mkdir log && touch data app.pid log/today")
     servers["n1"].run("echo 'port = 1' >/etc/app.conf && chmod 600 /etc/app.conf")
-    page.run_through("app.yaml")
+    pages.run_through("app.yaml")
     servers.wait_redundant("app")
     servers["n1"].run("sed -i s/1/2/ /etc/app.conf && hasys switchover app --to n2")
     assert servers["n2"].run("cd /usr/local/app && find *").output.split() == ["data", "log"]
     assert servers["n2"].run("stat -c %a /etc/app.conf && cat /etc/app.conf").output.splitlines() == ["600", "port = 2"]
-    servers["n1"].run("hasys delete group app")
+    servers["n1"].run("hasys config delete group app")
 
     leave_only_outdated_replica(servers, "data", "n1", "n2", _sql(address, "insert into orders values ('lost')"))
     run_inline(servers, "n2", "hasys status")
-    page.run_through("hasys failover")
+    run_inline(servers, "n2", "hasys failover data --force --accept-loss --to n2")
     assert _orders(servers, address) == ["keyboard", "mouse"]
     servers["n1"].power_on()
     assert servers.wait_redundant("data")["active"] == "n2"
-    expect_phrases(page, run_inline(servers, "n1", "hasys quarantine list"), "data/data-data")
+    expect_phrases(pages, run_inline(servers, "n1", "hasys data quarantine list"), "data/data-data")
 
-    page.run_rest()
+    run_inline(servers, "n1", "hasys config delete group data")
+    run_inline(servers, "n2", "systemctl enable --now mariadb")
     assert servers["n2"].run("systemctl show --value -p Restart mariadb").output.strip() != "no"
     assert _orders(servers, "192.0.2.12", "n1") == ["keyboard", "mouse"]
     servers["n1"].run("test -d /var/lib/mysql/.hasys -a -f /var/lib/mysql/shop/orders.ibd")

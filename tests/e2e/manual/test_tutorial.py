@@ -1,29 +1,49 @@
-"""Follow the tutorial from three fresh Debian servers."""
+"""Follow the installation guide from two fresh Debian servers, and create a first database."""
+
+import re
 
 import pytest
 
+from tests.e2e.manual.administration import ORDERS, WEB, create_orders, run
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
+from tests.support.lab.router import Router
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-WEB = "http://192.0.2.100:8080/"
-ORDERS = "psql -h 192.0.2.120 -U postgres -At -c 'select item from orders'"
 
-
-@pytest.mark.page("tutorial/first-cluster.md")
-def test_first_cluster(servers: Servers, page: Reader) -> None:
-    servers.boot("n1", "n2", "w", installed=False)
-    assert "cluster shop is ready" in page.run_through("w# hasys join")
+@pytest.mark.page(
+    "guides/install.md",
+    "Debian and Ubuntu",
+    "Create the cluster",
+    "Check the cluster",
+    "Start a web server",
+    "Move it, and cut the power",
+)
+@pytest.mark.parametrize("tiebreaker", ["router", "witness"])
+def test_first_cluster(servers: Servers, page: Reader, tiebreaker: str) -> None:
+    servers.boot("n1", "n2", installed=False)
+    Router(servers.lab).machine.run("ip", "addr", "add", "192.0.2.254/24", "dev", "eth0")
+    for name in ("n1", "n2"):
+        servers[name].run("ip route replace default via 192.0.2.254")
+    run(servers, "n2", page.remaining[0].text)
+    page.run_through("hasys init", answers="y\ny")
+    assert "cluster shop is ready" in page.run_through("hasys join")
+    if tiebreaker == "witness":
+        servers.boot("w")
+        invitation = run(servers, "n1", "hasys node add w --role Witness --address 192.0.2.13")
+        run(servers, "w", re.findall(r"hasys join \d\S+", invitation)[0])
     page.run_through("hasys switchover")
     page.run_through("curl")
     servers.wait_redundant("web")
 
     servers["n2"].power_off()
     servers.wait_page(WEB, "Hello from n1")
-    servers.wait_success("n1", "hasys status | grep Lost")
-    assert "not redundant" in page.run_through("hasys status")
-    assert "n2" in page.run_through("hasys history")
+    page.run_through("curl")
+    if tiebreaker == "witness":
+        servers.wait_success("n1", "hasys status | grep Lost")
+        assert "not redundant" in run(servers, "n1", "hasys status")
+        assert "n2" in run(servers, "n1", "hasys events --history web")
     servers["n2"].power_on()
     assert servers.wait_redundant("web")["active"] == "n1"
 
@@ -31,12 +51,13 @@ def test_first_cluster(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == ""
 
 
-@pytest.mark.page("tutorial/first-database.md")
-def test_first_database(servers: Servers, page: Reader) -> None:
+def test_first_database(servers: Servers) -> None:
     servers.create_cluster()
-    page.run_through("hasys status")
-    servers.wait_redundant("db")
-    page.run_through("select item")
+    for name in ("n1", "n2"):
+        run(servers, name, "apt install postgresql")
+    create_orders(servers)
+    run(servers, "n1", "hasys switchover db --to n2")
+    assert run(servers, "n1", ORDERS).split() == ["keyboard"]
     assert servers.wait_redundant("db")["active"] == "n2"
 
     servers["n2"].power_off()
@@ -44,6 +65,6 @@ def test_first_database(servers: Servers, page: Reader) -> None:
     servers["n2"].power_on()
     servers.wait_redundant("db")
 
-    page.run_rest()
+    run(servers, "n1", "hasys config delete group db")
     for name in ("n1", "n2"):
         servers[name].run("test -f /var/lib/postgresql/15/main/PG_VERSION")

@@ -31,7 +31,7 @@ HOSTS = {"n1": ADDRESSES["n1"], "n3": ADDRESSES["n3"], "n4": ADDRESSES["n4"], co
 
 @pytest.fixture(scope="module")
 def servers(images: Images) -> Iterator[Servers]:
-    """Yield the tutorial's cluster with the group ``web``, and the machine n3 for the manager."""
+    """Yield the manual's cluster with the group ``web``, and the machine n3 for the manager."""
     with lab_or_skip() as lab:
         shared = Servers(lab, images)
         shared.boot("n3")

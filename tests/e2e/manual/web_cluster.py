@@ -1,4 +1,4 @@
-"""A cluster with the tutorial's group ``web``, which the tests of several short pages share."""
+"""A cluster with the manual's group ``web``, which the tests of several short pages share."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ WEB_SERVER_PID = "$(ss -Hltnp 'sport = 8080' | grep -oP 'pid=\\K[0-9]+')"
 
 @contextmanager
 def web_cluster(images: Images, software: Sequence[str]) -> Iterator[Servers]:
-    """Yield the tutorial's cluster. Its two servers have the Debian packages ``software``."""
+    """Yield the manual's cluster. Its two servers have the Debian packages ``software``."""
     with lab_or_skip() as lab:
         servers = Servers(lab, images)
         servers.create_cluster(software)
@@ -25,7 +25,7 @@ def web_cluster(images: Images, software: Sequence[str]) -> Iterator[Servers]:
 
 
 def reset_web(servers: Servers) -> Servers:
-    """Run ``web`` on n1 as the tutorial leaves it, even if the previous test has moved it or has failed."""
+    """Run ``web`` on n1 as the manual leaves it, even if the previous test has moved it or has failed."""
     for machine in servers.machines.values():
         if not machine.machine.on:
             machine.power_off()
@@ -38,6 +38,6 @@ def reset_web(servers: Servers) -> Servers:
 
 
 def start_web(servers: Servers) -> None:
-    """Start the tutorial's group, and wait until n2 is its Standby."""
-    servers.follow("tutorial/first-cluster.md", "Start a web server")
+    """Start the manual's group, and wait until n2 is its Standby."""
+    servers.follow("guides/install.md", "Start a web server")
     print(servers.wait_success("n2", "hasys status | grep -E '^web +Running +n1 +n2'"))

@@ -1,6 +1,6 @@
 """Inject seeded random faults into a promotable Redis and MariaDB while a client writes.
 
-``make promotable`` runs this. The limits on the loss of acknowledged writes are those of docs/guides/ocf-promotable.md.
+``make promotable`` runs this. The limits on the loss of acknowledged writes are in docs/advanced/ocf-promotable.md.
 """
 
 from __future__ import annotations

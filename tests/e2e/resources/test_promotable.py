@@ -129,7 +129,7 @@ def test_new_parameters_restart_the_standby_and_wait_for_a_switchover_on_the_act
 @pytest.mark.deep
 def test_precondition_of_the_guide_refuses_a_replica_whose_link_is_broken(redis: PromotableService) -> None:
     active, numbers = wait_until_replicated(redis)
-    monitor = (ROOT / "docs/guides/ocf-promotable.md").read_text().rpartition("```yaml\n")[2].partition("```")[0]
+    monitor = (ROOT / "docs/advanced/ocf-promotable.md").read_text().rpartition("```yaml\n")[2].partition("```")[0]
     redis.cluster.apply(group_manifest(redis.group, failover={"gates": ["replicating"]}) + f"---\n{monitor}")
     primary = redis.cluster.machine(active)
     primary.run("redis-cli", "acl", "setuser", "default", "-psync", "-sync")

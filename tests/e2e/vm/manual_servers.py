@@ -148,14 +148,13 @@ class GuestServers(Servers):
             self[name].wait_booted()
 
     def create_cluster(self, software: Sequence[str] = ()) -> None:
-        """Create the cluster ``shop`` with the tutorial's commands, but with the long leases of the profile ``wan``."""
+        """Create the cluster ``shop`` with the manual's commands, but with the long leases of the profile ``wan``."""
         self.boot_guests(software)
         self.boot("w")
-        tutorial = Reader(self, "tutorial/first-cluster.md", ["Create the cluster"])
-        tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
-        tutorial.values["hasys init"] = "hasys init --profile wan"
-        tutorial.run_rest()
-        tutorial.assert_finished()
+        guide = Reader(self, "guides/install.md", ["Create a cluster with a witness"])
+        guide.values["hasys init"] = "hasys init --profile wan"
+        guide.run_rest()
+        guide.assert_finished()
 
     def type(self, machine: str, command: str, answers: str | None = None) -> CommandResult:
         """Run a command in a root shell on a terminal. In a guest, every command starts in root's home directory."""

@@ -11,6 +11,7 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.e2e.manual.images import Images
+from tests.e2e.manual.prose import run_inline
 from tests.e2e.manual.reader import Reader
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT, missing_prerequisite
 from tests.e2e.vm.manual_servers import GuestServers
@@ -45,7 +46,9 @@ def responding_backends(servers: GuestServers) -> set[str]:
     return {servers.get(FRONT) for _ in range(40)}
 
 
-@pytest.mark.page("guides/load-balancing.md")
+@pytest.mark.page(
+    "guides/load-balancing.md", "Prepare the backend servers", "Create the load balancer", "Remove the load balancer"
+)
 def test_load_balancing(servers: GuestServers, page: Reader) -> None:
     servers.boot(*BACKENDS, addresses=BACKENDS)
     for name, address in BACKENDS.items():
@@ -54,16 +57,16 @@ def test_load_balancing(servers: GuestServers, page: Reader) -> None:
     settings = page.remaining[0]
     servers.write("b2", settings.text, settings.content)
     assert page.run_through("curl") in BACKENDS
-    assert "2/2" in page.run_through("hasys get loadbalancers")
+    assert "2/2" in page.run_through("hasys config get loadbalancers")
     assert page.run_through("ipvsadm -Ln").count("Route") == 2
     assert responding_backends(servers) == {"b1", "b2"}
 
     servers["b1"].run("systemctl stop site")
-    servers.wait_success("w", "hasys events --reason ServerLeftOut | grep 192.0.2.181")
+    servers.wait_success("w", "hasys events --reason ServerExcluded | grep 192.0.2.181")
     assert responding_backends(servers) == {"b2"}
-    print(servers.wait_success("w", "hasys get loadbalancers -o wide | grep '1/2.*192.0.2.181'"))
+    print(servers.wait_success("w", "hasys config get loadbalancers -o wide | grep '1/2.*192.0.2.181'"))
     servers["b1"].run(START_BACKEND)
-    servers.wait_success("w", "hasys events --reason ServerTakenIn | grep 192.0.2.181")
+    servers.wait_success("w", "hasys events --reason ServerIncluded | grep 192.0.2.181")
     assert responding_backends(servers) == {"b1", "b2"}
 
     servers["n1"].run("sed 's/192.0.2.181}/192.0.2.181, drain: true}/' front.yaml | hasys apply -f -")
@@ -75,7 +78,7 @@ def test_load_balancing(servers: GuestServers, page: Reader) -> None:
     servers["n1"].run("hasys switchover front --to n2")
     assert responding_backends(servers) == {"b1", "b2"}
 
-    page.run_through("hasys delete")
+    page.run_through("hasys config delete")
     assert servers.get(FRONT) == ""
     for name in NODES:
         assert "TCP" not in servers[name].run("cat /proc/net/ip_vs").output
@@ -101,42 +104,53 @@ def cause_split_brain(servers: GuestServers) -> None:
     servers.wait_success("w", "hasys status | grep -E '^n2 +Voter +Ready'")
 
 
-@pytest.mark.page("guides/drbd.md")
+@pytest.mark.page(
+    "guides/storage.md",
+    "Create an empty DRBD volume",
+    "Verify a volume",
+    "Grow a volume",
+    "DRBD is StandAlone",
+    "Resolve a DRBD split brain",
+    "Remove a volume",
+)
 def test_drbd(servers: GuestServers, page: Reader) -> None:
     for name in NODES:
         servers[name].run(f"apt-get -qq update && echo ,{PARTITION_MIB}M | sfdisk -q /dev/sdb")
-    page.run_through("hasys volume create")
-    page.run_through("hasys volume status")
+    page.run_through("hasys data volume create")
+    page.run_through("hasys data status")
     servers.wait_success("n1", "mountpoint /srv/orders")
     for name in NODES:  # DRBD starts a resync slowly, but nothing else competes for this disk.
         servers[name].run("drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
 
-    page.run_through("n2# apt install mariadb-server")
+    for name in NODES:
+        run_inline(page, f"{name}# apt install mariadb-server")
     servers["n1"].run("systemctl start mariadb")  # A new installation would have started it.
-    assert "MariaDB" in page.run_through("select version()")
+    run_inline(page, "n1# hasys new mariadb --volume data --address 192.0.2.130/24")
+    run_inline(page, "n1# hasys apply -f mariadb.yaml --wait")
+    run_inline(page, f"n1# {SQL} 'select version()'", "MariaDB")
     servers["n1"].run("systemctl stop mariadb && cd /srv/orders/mysql && ls data my.cnf log.err")
     servers["n1"].run(f"{SQL} 'create database shop; create table shop.orders (n int); insert shop.orders values (1)'")
     wait_in_sync(servers)
-    page.run_through("hasys volume verify")
+    page.run_through("hasys data verify")
 
     for name in NODES:
         servers[name].run(
             f"echo ,{GROWN_PARTITION_MIB}M | sfdisk -q -N 1 --no-reread --no-tell-kernel /dev/sdb"
             f" && resizepart /dev/sdb 1 {GROWN_PARTITION_MIB * 2048}"
         )
-    page.run_through("hasys volume grow")
+    page.run_through("hasys data volume grow")
     assert int(servers["n1"].run("df --output=size -m /srv/orders | tail -n 1").output) > PARTITION_MIB
     wait_in_sync(servers)
 
     servers["n2"].run("drbdadm disconnect data")
     assert "hasys data volume connect data" in servers["n1"].run("hasys data status").output
-    page.run_through("hasys volume connect")
+    page.run_through("hasys data volume connect")
     wait_in_sync(servers)
 
     cause_split_brain(servers)
-    refused = servers.type("n1", "hasys volume connect data")
+    refused = servers.type("n1", "hasys data volume connect data")
     assert "hasys data volume resolve data --victim" in refused.output, refused.output
-    page.run_through("hasys retry")
+    page.run_through("hasys start")
     image = "modprobe loop && mount -o loop /var/lib/hasys/set-aside/data-*.img /mnt && cat /mnt/note && umount /mnt"
     assert servers["n2"].run(image).output == "discarded"
     wait_in_sync(servers)
@@ -144,6 +158,7 @@ def test_drbd(servers: GuestServers, page: Reader) -> None:
     assert servers["n1"].run(f"{SQL} 'select n from shop.orders order by n'").output.split() == ["1", "2"]
     servers["n2"].run("test ! -e /srv/orders/note")
 
+    run_inline(page, "n1# hasys config delete -f mariadb.yaml")
     assert page.run_through("ls /mnt").split() == ["lost+found", "mysql"]
     page.run_rest()
     for name in NODES:

@@ -1,4 +1,4 @@
-"""The setup of Redis and MariaDB on a lab machine, as docs/guides/ocf-promotable.md describes it."""
+"""The setup of Redis and MariaDB on a lab machine, as docs/advanced/ocf-promotable.md describes it."""
 
 from __future__ import annotations
 
