@@ -250,7 +250,7 @@ long: test-setup  ## suite: the tests marked long, one at a time: etcd, upgrades
 	@sh tools/debian.sh faketime $(PACEMAKER) $(PATRONI)
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
-two-nodes: test-setup  ## suite: every row of docs/guides/two-nodes.md on real nodes (root, long); ARGS="-x"
+two-nodes: test-setup  ## suite: every row of docs/guides/two-servers.md on real nodes (root, long); ARGS="-x"
 	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
 		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py tests/e2e/two_nodes/test_two_nodes_gateway.py $(ARGS)
 

@@ -52,112 +52,80 @@ nav:
       - README.md
       - project/CHANGELOG.md
       - project/SECURITY.md
-  - Tutorial:
-      - tutorial/demo.md
-      - tutorial/first-cluster.md
-      - tutorial/first-database.md
   - Guides:
-      - Set up a cluster:
+      - Start:
+          - guides/how-it-works.md
+          - guides/plan.md
           - guides/install.md
-          - guides/older-systems.md
-          - guides/members.md
-          - guides/shared-witness.md
-          - guides/windows.md
-          - guides/two-nodes.md
-          - guides/gateway.md
-          - guides/arbiter.md
-          - guides/two-nodes-changes.md
-          - guides/two-nodes-replace.md
-          - guides/failure-detection.md
-          - guides/switchover-clients.md
-          - guides/fastest-failover.md
-          - guides/fencing.md
-          - guides/networks.md
-          - guides/selinux.md
-          - guides/bgp.md
-          - guides/waiting-clients.md
-          - guides/etcd.md
-          - guides/large-clusters.md
-          - guides/ansible.md
-          - guides/migration.md
-          - guides/migrate-from-keepalived.md
-          - guides/migrate-from-pacemaker.md
-          - guides/migrate-from-patroni.md
-          - guides/migrate-from-safekit.md
-          - guides/migrate-from-hasys-v5.md
-          - guides/uninstall.md
-      - Protect services and data:
           - guides/protect-a-service.md
-          - guides/scheduled-jobs.md
+      - Protect services:
+          - guides/mariadb.md
           - guides/postgresql.md
-          - guides/postgresql-configuration.md
-          - guides/postgresql-replication.md
-          - guides/postgresql-slots.md
-          - guides/postgresql-pooler.md
           - guides/postgresql-backup.md
-          - guides/postgresql-restore.md
-          - guides/postgresql-upgrade.md
-          - guides/postgresql-layouts.md
-          - guides/postgresql-two-nodes.md
-          - guides/kvm.md
-          - guides/ocf.md
-          - guides/ocf-promotable.md
-          - guides/windows-applications.md
-          - guides/red-hat.md
-          - guides/directories.md
-          - guides/drbd.md
-          - guides/shared-disk.md
-          - guides/manifests.md
-          - guides/ocf-agents.md
-          - guides/write-a-module.md
-          - guides/monitors.md
-          - guides/failover-policies.md
-          - guides/group-dependencies.md
-          - guides/group-placement.md
-          - guides/differences.md
-          - guides/drills.md
-      - Direct clients to a service:
-          - guides/farms.md
-          - guides/load-balancing.md
-          - guides/external-load-balancers.md
-          - guides/dns-names.md
-          - guides/netbios-names.md
-      - Operate a cluster:
+          - guides/databases.md
+          - guides/web-and-file-servers.md
+          - guides/vms-and-containers.md
+          - guides/own-program.md
+      - Operate:
           - guides/daily-operation.md
-          - guides/console-menu.md
+          - guides/change-settings.md
+          - guides/test-failover.md
           - guides/maintenance.md
-          - guides/upgrade.md
-          - guides/data-restore.md
-          - guides/data-backup.md
+          - guides/servers.md
+          - guides/alerts.md
           - guides/backup.md
-          - guides/certificates.md
-          - guides/access-control.md
-          - guides/monitoring.md
-          - guides/nagios.md
-      - Recover from a failure:
-          - guides/troubleshooting.md
-          - guides/quorum-loss.md
-          - guides/disaster-recovery.md
-          - guides/rebuild-a-replica.md
-          - guides/quarantine.md
-      - Use the web manager:
           - guides/web-manager.md
-          - guides/manager-services.md
-          - guides/notifications.md
-          - guides/manager-access.md
-          - guides/manager-tasks.md
-          - guides/manager-recovery.md
-          - guides/manager-alerts.md
-          - guides/manager-picture.md
-          - guides/manager-history.md
-          - guides/manager-https.md
-          - guides/manager-servers.md
-          - guides/manager-accounts.md
-          - guides/manager-high-availability.md
-          - guides/single-sign-on.md
+          - guides/users.md
+      - Recover:
+          - guides/service-down.md
+          - guides/not-redundant.md
+          - guides/split-brain.md
+          - guides/restore.md
+      - Choose a layout:
+          - guides/two-servers.md
+          - guides/disaster-recovery.md
+          - guides/storage.md
+          - guides/networks.md
+          - guides/load-balancing.md
+          - guides/platforms.md
+      - Migrate:
+          - guides/migrate-from-hasys-v5.md
+          - guides/migrate-from-keepalived.md
+          - guides/migrate-from-patroni.md
+  - Advanced:
+      - advanced/README.md
+      - Clusters:
+          - advanced/members.md
+          - advanced/arbiter.md
+          - advanced/shared-witness.md
+          - advanced/quorum-override.md
+          - advanced/cluster-restore.md
+          - advanced/upgrade-and-rollback.md
+          - advanced/fence-agents.md
+          - advanced/large-clusters.md
+          - advanced/etcd.md
+      - Services:
+          - advanced/group-placement.md
+          - advanced/dns-names.md
+          - advanced/bgp.md
+          - advanced/ocf.md
+          - advanced/ocf-promotable.md
+          - advanced/write-a-module.md
+      - PostgreSQL:
+          - advanced/postgresql-replication.md
+          - advanced/postgresql-layouts.md
+          - advanced/postgresql-pooler.md
+          - advanced/postgresql-slots.md
+      - Security:
+          - advanced/access-control.md
+          - advanced/certificates.md
+          - advanced/manager-https.md
+          - advanced/selinux.md
+      - Other systems:
+          - advanced/monitoring.md
+          - advanced/ansible.md
+          - advanced/windows.md
   - Concepts:
-      - concepts/how-it-works.md
-      - concepts/choosing.md
       - concepts/guarantees.md
       - concepts/data-safety.md
       - concepts/security.md
@@ -170,7 +138,7 @@ nav:
           - reference/resources.md
           - reference/modules.md
           - reference/settings.md
-          - reference/platforms.md
+          - reference/tested.md
           - reference/packages.md
           - reference/ports.md
           - reference/access.md
@@ -184,6 +152,14 @@ nav:
           - reference/metrics.md
           - reference/manager.md
       - Behavior:
+          - reference/protect.md
+          - reference/readiness.md
+          - reference/planned-work.md
+          - reference/two-node-policies.md
+          - reference/network-behavior.md
+          - reference/load-balancing.md
+          - reference/postgresql-backup.md
+          - reference/migration.md
           - reference/directories.md
           - reference/generated-units.md
           - reference/postgresql-settings.md
@@ -219,22 +195,42 @@ nav:
       - development/decisions/README.md
   - 한국어:
       - ko/README.md
-      - ko/first-cluster.md
-      - ko/first-database.md
-      - ko/daily-operation.md
-      - ko/data-backup.md
-      - ko/troubleshooting.md
-      - ko/data-restore.md
-      - ko/disaster-recovery.md
-      - ko/web-manager.md
-      - ko/manager-high-availability.md
-      - ko/manager-services.md
-      - ko/manager-accounts.md
-      - ko/manager-picture.md
-      - ko/manager-access.md
-      - ko/manager-tasks.md
-      - ko/manager-recovery.md
-      - ko/manager-servers.md
-      - ko/manager-alerts.md
-      - ko/manager-history.md
-      - ko/notifications.md
+      - 시작하기:
+          - ko/how-it-works.md
+          - ko/plan.md
+          - ko/install.md
+          - ko/protect-a-service.md
+      - 서비스 이중화:
+          - ko/mariadb.md
+          - ko/postgresql.md
+          - ko/postgresql-backup.md
+          - ko/databases.md
+          - ko/web-and-file-servers.md
+          - ko/vms-and-containers.md
+          - ko/own-program.md
+      - 운영:
+          - ko/daily-operation.md
+          - ko/change-settings.md
+          - ko/test-failover.md
+          - ko/maintenance.md
+          - ko/servers.md
+          - ko/alerts.md
+          - ko/backup.md
+          - ko/web-manager.md
+          - ko/users.md
+      - 복구:
+          - ko/service-down.md
+          - ko/not-redundant.md
+          - ko/split-brain.md
+          - ko/restore.md
+      - 구성 방식:
+          - ko/two-servers.md
+          - ko/disaster-recovery.md
+          - ko/storage.md
+          - ko/networks.md
+          - ko/load-balancing.md
+          - ko/platforms.md
+      - 다른 제품에서 이전:
+          - ko/migrate-from-hasys-v5.md
+          - ko/migrate-from-keepalived.md
+          - ko/migrate-from-patroni.md

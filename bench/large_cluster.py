@@ -63,7 +63,7 @@ TIMING_SECONDS = {
     "election_min": 5,
     "election_max": 7,
 }
-"""The timing that docs/guides/large-clusters.md recommends."""
+"""The timing that docs/advanced/large-clusters.md recommends."""
 GROUPS_PER_APPLY = 250
 """The number of groups in one apply. The next apply follows when they are running."""
 

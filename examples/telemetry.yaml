@@ -1,5 +1,5 @@
 # A web page behind a virtual IP, with a monitor that detects the first response after a failover. `hasys events --history page`
-# shows the timeline. Configure the export of metrics in node.yaml on each node (see docs/guides/monitoring.md):
+# shows the timeline. Configure the export of metrics in node.yaml on each node (see docs/advanced/monitoring.md):
 #   telemetry:
 #     prometheus: {port: 7414}
 #     otlp: {endpoint: "http://192.0.2.200:4317", interval: 15s}

@@ -1,5 +1,5 @@
 # MariaDB with semisynchronous replication, run by the OCF agent from the package resource-agents. The server on the
-# Active is promoted. See docs/guides/ocf-promotable.md for the settings and the replication user.
+# Active is promoted. See docs/advanced/ocf-promotable.md for the settings and the replication user.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: orders}

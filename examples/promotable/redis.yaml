@@ -1,5 +1,5 @@
 # Redis with a replica on each server, run by the OCF agent from the package resource-agents. The replica on the Active
-# is promoted. See docs/guides/ocf-promotable.md for the settings in /etc/redis/redis.conf.
+# is promoted. See docs/advanced/ocf-promotable.md for the settings in /etc/redis/redis.conf.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: cache}

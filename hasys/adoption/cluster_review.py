@@ -70,7 +70,7 @@ def _describe_policy(plan: AdoptionPlan, policy: str) -> Iterator[str]:
         yield msg(
             "adoption.policy_safe",
             "under the two-node policy safe, the service will NO LONGER fail over automatically when its node is "
-            "lost; add a witness or choose another policy (see 'hasys help two-nodes')",
+            "lost; add a witness or choose another policy (see 'hasys help two-servers')",
         )
     elif policy == ALONE_ALLOWED:
         yield msg(

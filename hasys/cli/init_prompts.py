@@ -54,7 +54,7 @@ _POLICY_SUMMARIES = {
         "the other node takes over; if only the link between them is down, both serve",
     ),
 }
-"""A one-line summary of each two-node policy. See docs/guides/two-nodes.md for details."""
+"""A one-line summary of each two-node policy. See docs/guides/two-servers.md for details."""
 
 _GROUP_TEMPLATE = """\
 # The first group of cluster {cluster}: hasys apply -f {file} --wait
@@ -286,7 +286,7 @@ def _prompt_two_node_policy(default: str) -> str:
                 "  ",
                 name,
                 ": ",
-                _POLICY_SUMMARIES.get(name) or msg("init_prompt.policy_see_docs", "see 'hasys help two-nodes'"),
+                _POLICY_SUMMARIES.get(name) or msg("init_prompt.policy_see_docs", "see 'hasys help two-servers'"),
             )
         )
     policy = click.prompt(

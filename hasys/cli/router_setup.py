@@ -33,7 +33,7 @@ def recommend_policy(members: Sequence[Member]) -> str:
     echo(
         msg(
             "router_setup.recommended",
-            "{summary}; policy gateway is recommended for automatic failover ('hasys help gateway')",
+            "{summary}; policy gateway is recommended for automatic failover ('hasys help two-servers')",
             summary=report.summary,
         )
     )
@@ -57,7 +57,7 @@ def verify_router(router: str, members: Sequence[Member]) -> None:
         raise Refused(
             msg(
                 "router_setup.refused",
-                "policy gateway is not possible: {error}. Choose another router or policy ('hasys help gateway')",
+                "policy gateway is not possible: {error}. Choose another router or policy ('hasys help two-servers')",
                 error=error,
             )
         ) from None

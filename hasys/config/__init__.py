@@ -30,13 +30,13 @@ HEALTH_PORT = 7415
 
 SAFE, GATEWAY, ARBITER, ALONE_ALLOWED = "safe", "gateway", "arbiter", "alone-allowed"
 POLICIES = (SAFE, GATEWAY, ARBITER, ALONE_ALLOWED)
-"""The policies for two nodes without a third voter that lose contact with each other. See docs/guides/two-nodes.md."""
+"""The policies for two nodes without a third voter that lose contact. See docs/guides/two-servers.md."""
 TIEBREAKER_POLICIES = (GATEWAY, ARBITER)
 """The policies under which a Standby takes over only if the Active has acknowledged no write without it."""
 TAKEOVER_POLICIES = (GATEWAY, ARBITER, ALONE_ALLOWED)
 """The policies under which a node may take over a group without its peer."""
 WATCHDOG_MODES = ("off", "auto", "required")
-"""How a node uses its machine's watchdog: never, if there is one, or as a requirement (docs/guides/fencing.md)."""
+"""How a node uses its machine's watchdog: never, if there is one, or as a requirement (docs/guides/platforms.md)."""
 ROLES = ("Voter", "Witness", "Observer")
 SMALL_CLUSTER_MEMBERS = 100
 """The maximum number of members in node.yaml. Up to this size, every member is notified of every change."""
@@ -297,7 +297,7 @@ class NodeConfig:
 
     @property
     def ownership_tokens_path(self) -> Path:
-        """The location of this node's ownership tokens (docs/guides/two-nodes.md), which must survive a power loss."""
+        """The path of this node's ownership tokens (docs/guides/two-servers.md), which must survive a power loss."""
         return self.data_dir / "tokens"
 
     @property

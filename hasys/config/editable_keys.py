@@ -42,7 +42,7 @@ _OTHER_COMMANDS = {
     **dict.fromkeys(("policy", "router", "arbiter"), "hasys cluster policy set --help"),
     **dict.fromkeys(("node", "dataDir", "runDir", "nodeSecret"), "hasys node replace --help"),
     **dict.fromkeys(
-        ("members", "address", "addresses", "apiPort", "raftPort", "leasePort", "role", "site"), "hasys help members"
+        ("members", "address", "addresses", "apiPort", "raftPort", "leasePort", "role", "site"), "hasys help servers"
     ),
     **dict.fromkeys(("cluster", "clusterId", "leaseSecret"), "hasys init --help"),
     "tls": "hasys cluster cert renew --help",

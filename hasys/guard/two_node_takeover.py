@@ -1,4 +1,4 @@
-"""Take groups over without a leader when the two-node policy allows it (docs/guides/two-nodes.md).
+"""Take groups over without a leader when the two-node policy allows it (docs/guides/two-servers.md).
 
 The agent lists the groups that this node would run in place of their Active. A takeover does not happen if the peer is
 reachable, if a network of this node is unhealthy, or if the agent is not connected. A machine that has not seen its

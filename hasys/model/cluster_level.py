@@ -118,7 +118,7 @@ def upgrade_required_message(feature: str, level: int) -> str:
     return msg(
         "cluster_level.unsupported",
         "{feature} requires cluster level {level}, which not every member supports yet; finish the upgrade first "
-        "(see 'hasys help --manual upgrade')",
+        "(see 'hasys help --manual maintenance')",
         feature=feature,
         level=level,
     )

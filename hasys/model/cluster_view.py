@@ -535,7 +535,7 @@ class ClusterView:
     uses_tokens: bool = False
     """Whether the nodes use ownership tokens, because there is no third voter or it is absent.
 
-    The leader then moves no group merely because a node is unreachable (docs/guides/two-nodes.md).
+    The leader then moves no group merely because a node is unreachable (docs/guides/two-servers.md).
     """
     absent_voter: str = ""
     """In the last-node mode, the voter whose absence began it."""

@@ -490,7 +490,7 @@ _REASONS = (
     EventReason(
         "MigrationFailed", W, "{resource} could not migrate from {node}: {cause}",
         meaning="The move continues, but it interrupts the application for longer or restarts it.",
-        advice="Correct the cause before the next planned move. See `hasys help kvm`.",
+        advice="Correct the cause before the next planned move. See `hasys help vms-and-containers`.",
         measures="the duration of the attempt",
     ),
     EventReason(
@@ -903,12 +903,12 @@ _REASONS = (
     # Monitor events, reported by agents.
     EventReason(
         "DrillPassed", N, "{group} started successfully on {node} in a drill",
-        meaning="A scheduled [drill](../guides/drills.md) of the group passed.",
+        meaning="A scheduled [drill](../guides/test-failover.md) of the group passed.",
         measures="the time from the first step to the last monitor result",
     ),
     EventReason(
         "DrillFailed", W, "{group} failed to start on {node} in a drill: {cause}",
-        meaning="A scheduled [drill](../guides/drills.md) of the group failed. The group keeps serving, but a "
+        meaning="A scheduled [drill](../guides/test-failover.md) of the group failed. The group keeps serving, but a "
         "failover to that node would fail.",
         advice="Fix the problem in the message, then run `hasys doctor drill`.",
     ),

@@ -34,12 +34,12 @@ def find_obstacle(machine: ClusterStateMachine, members: Sequence[Member], learn
         return msg("last_node.needs_three_voters", "it needs three voters at one site, and no other members")
     cluster = machine.cluster()
     if cluster is None or cluster.spec.last_node != pb.ClusterSpec.Serve:
-        return msg("last_node.disabled", "the cluster's spec.lastNode is not Serve; see 'hasys help quorum-loss'")
+        return msg("last_node.disabled", "the cluster's spec.lastNode is not Serve; see 'hasys help service-down'")
     objects = [obj for kind in RESOURCES for obj in machine.list(kind)]
     for fault in _find_unsuitable(objects, machine):
         return msg(
             "last_node.unsuitable_object",
-            "{name} in group {group} needs a majority; see 'hasys help quorum-loss'",
+            "{name} in group {group} needs a majority; see 'hasys help service-down'",
             name=fault.ref,
             group=fault.ref.group,
         )

@@ -655,7 +655,7 @@ Global___GroupBackupInfo: _TypeAlias = GroupBackupInfo  # noqa: Y015
 @_typing.final
 class GroupPlacement(_message.Message):
     """Defines where a group runs in relation to other groups. The group that has the rule yields to the groups that the
-    rule names. See docs/guides/group-placement.md.
+    rule names. See docs/advanced/group-placement.md.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1377,7 +1377,7 @@ Global___GroupStatus: _TypeAlias = GroupStatus  # noqa: Y015
 
 @_typing.final
 class Comparison(_message.Message):
-    """Records the dependencies of a group that differ between its nodes. See docs/guides/differences.md."""
+    """Records the dependencies of a group that differ between its nodes. See docs/guides/test-failover.md."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -6792,7 +6792,7 @@ class ClusterStatus(_message.Message):
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
-    """The feature level that every member supports. See docs/guides/upgrade.md. 0 means 1."""
+    """The feature level that every member supports. See docs/reference/levels.md. 0 means 1."""
     home: _builtins.str
     """The primary site, to whose nodes groups move automatically. If empty, it is the first site."""
     history: _builtins.int
@@ -6934,7 +6934,7 @@ Global___UnfinishedCommand: _TypeAlias = UnfinishedCommand  # noqa: Y015
 
 @_typing.final
 class PolicyRecord(_message.Message):
-    """Holds the policy of a cluster and the progress of a change. See docs/guides/two-nodes-changes.md."""
+    """Holds the policy of a cluster and the progress of a change. See docs/guides/two-servers.md."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

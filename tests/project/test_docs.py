@@ -45,6 +45,14 @@ def _function_names(path: Path) -> set[str]:
     }
 
 
+@pytest.mark.parametrize("directory", ["guides", "concepts", "advanced", "reference", "ko"])
+def test_table_of_contents_lists_every_page(directory: str) -> None:
+    pages = ROOT / "docs" / directory
+    contents = pages / "README.md" if (pages / "README.md").exists() else ROOT / "docs/README.md"
+    listed = {contents.parent / link for link in LINK.findall(contents.read_text("utf-8"))}
+    assert set(pages.glob("*.md")) - listed - {contents} == set()
+
+
 def test_every_guarantee_has_test() -> None:
     guarantees = re.findall(r"^### (\w+): ", (ROOT / "docs/concepts/guarantees.md").read_text("utf-8"), re.M)
     assert guarantees == ["S1a", "S1b", "S2", "S3", "S4", "S5", "L1", "L2", "L3", "L4"]
@@ -119,7 +127,8 @@ def _first_unknown_argument(args: list[str]) -> str:
 
 
 def test_messages_in_troubleshooting_guide_appear_in_source() -> None:
-    page = (ROOT / "docs/guides/troubleshooting.md").read_text("utf-8")
+    names = ("service-down", "not-redundant", "networks")
+    page = "".join((ROOT / f"docs/guides/{name}.md").read_text("utf-8") for name in names)
     reasons = [quoted for row in re.findall(r"^\| (`.+?) \|", page, re.M) for quoted in re.findall(r"`([^`]+)`", row)]
     source = "\n".join(path.read_text("utf-8") for path in (ROOT / "hasys").rglob("*.py"))
     assert len(reasons) > 20

@@ -22,8 +22,7 @@ PAGE_LINK = re.compile(r"\]\(\.\./([^)#]+\.md)(?:#[^)]*)?\)(\(영문\))?")
 
 
 def _source(translation: Path) -> Path:
-    (source,) = (path for name in ("tutorial", "guides") if (path := DOCS / name / translation.name).exists())
-    return source
+    return DOCS / "guides" / translation.name
 
 
 def _commands_and_files(page: Path) -> list[str]:
@@ -49,12 +48,18 @@ def test_commands_and_files_match_english_page(page: Path) -> None:
     assert _commands_and_files(page) == _commands_and_files(_source(page))
 
 
+@pytest.mark.parametrize("page", sorted((DOCS / "guides").glob("*.md")), ids=lambda page: page.name)
+def test_every_task_page_is_translated_with_all_its_sections(page: Path) -> None:
+    english, korean = (FENCED_BLOCK.sub("", path.read_text("utf-8")) for path in (page, DOCS / "ko" / page.name))
+    assert re.findall(r"^#+ ", korean, re.M) == re.findall(r"^#+ ", english, re.M)
+
+
 def test_commands_are_recognized() -> None:
     """Some guides to the web manager have no commands, so the comparison above cannot require any."""
-    assert len(_commands_and_files(DOCS / "tutorial/first-cluster.md")) > 5
+    assert len(_commands_and_files(DOCS / "guides/install.md")) > 5
 
 
-@pytest.mark.parametrize("name", ["troubleshooting.md", "disaster-recovery.md"])
+@pytest.mark.parametrize("name", ["service-down.md", "not-redundant.md", "networks.md", "disaster-recovery.md"])
 def test_message_tables_match_english_page_and_catalog(name: str) -> None:
     page = DOCS / "ko" / name
     english = _quoted_messages(_source(page), 0)

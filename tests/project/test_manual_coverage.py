@@ -1,4 +1,4 @@
-"""Every command in the tutorial and the guides belongs to a test that runs it. ``make manual`` runs these tests."""
+"""Every command in the task and advanced pages belongs to a test that runs it. ``make manual`` runs these tests."""
 
 import ast
 from functools import cache
@@ -8,7 +8,7 @@ import pytest
 from tests import ROOT
 from tests.e2e.manual.steps import DOCS, missing_output, parse_steps, read_steps
 
-PAGES = sorted(str(path.relative_to(DOCS)) for part in ("tutorial", "guides") for path in (DOCS / part).glob("*.md"))
+PAGES = sorted(str(path.relative_to(DOCS)) for part in ("guides", "advanced") for path in (DOCS / part).glob("*.md"))
 
 
 @cache

@@ -51,7 +51,7 @@ def test_group_is_never_active_twice_with_aggressive_claims(profile: str) -> Non
         AggressiveArbiterSimulation(seed, focus=profile).run()
 
 
-# ---------------------------------------------------------------------- Scenarios of docs/guides/two-nodes.md
+# ---------------------------------------------------------------------- Scenarios of docs/guides/two-servers.md
 
 
 @pytest.fixture(params=range(5))

@@ -41,7 +41,7 @@ def test_group_is_never_active_twice_and_is_served_after_nodes_reconnect(profile
         TwoNodeSimulation(seed, focus=profile).run()
 
 
-# ---------------------------------------------------------------------- Scenarios of docs/guides/two-nodes.md
+# ---------------------------------------------------------------------- Scenarios of docs/guides/two-servers.md
 
 
 @pytest.fixture(params=range(5))

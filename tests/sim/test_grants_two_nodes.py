@@ -1,4 +1,4 @@
-"""Test the scenarios of docs/guides/two-nodes.md that end alike under the ``safe`` and ``arbiter`` policies."""
+"""Test the scenarios of docs/guides/two-servers.md that end alike under the ``safe`` and ``arbiter`` policies."""
 
 from __future__ import annotations
 

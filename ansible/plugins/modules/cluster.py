@@ -47,13 +47,13 @@ options:
     default: default
   policy:
     description:
-      - The policy of a new two-node cluster for when one node cannot reach the other. See C(hasys help two-nodes).
+      - The policy of a new two-node cluster for when one node cannot reach the other. See C(hasys help two-servers).
     type: str
     choices: [safe, gateway, arbiter, alone-allowed]
   router:
     description:
       - The IPv4 address of the router, with O(policy=gateway). The default is the default gateway.
-      - Choosing that policy confirms its conditions. See C(hasys help gateway).
+      - Choosing that policy confirms its conditions. See C(hasys help two-servers).
     type: str
   arbiter:
     description:

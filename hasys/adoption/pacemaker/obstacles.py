@@ -83,7 +83,7 @@ def find_in_cluster(cib: Cib, status: ClusterStatus) -> Iterator[str]:
         yield msg(
             "pacemaker_adoption.drbd",
             "DRBD ({names}) cannot be taken over in place, but keeps its data in a maintenance window; see 'Migrate "
-            "DRBD' in 'hasys help migrate-from-pacemaker'",
+            "DRBD' in 'hasys help migrate-from-keepalived'",
             names=", ".join(names),
         )
     for name in dict.fromkeys(r.id for r in status.resources if r.agent.rpartition(":")[2] in _COROSYNC_CLIENTS):

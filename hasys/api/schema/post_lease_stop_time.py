@@ -1,7 +1,7 @@
 """Compute how long a group's resources can stay active after the node's lease expires.
 
 The leader waits this long before it starts the group elsewhere. So does a node that takes over without a leader
-(docs/guides/two-nodes.md).
+(docs/guides/two-servers.md).
 """
 
 from __future__ import annotations

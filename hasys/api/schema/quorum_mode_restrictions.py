@@ -50,7 +50,7 @@ _APART_NEEDS_LEADER = msg(
 _REPLICA_NEEDS_PROMOTION = msg(
     "validation.replica_command_with_safe",
     "the two-node policy safe promotes no Standby automatically, so an Active that restarts empty could erase the "
-    "replica that standby starts: add a witness or choose another policy (see 'hasys help two-nodes'); remove "
+    "replica that standby starts: add a witness or choose another policy (see 'hasys help two-servers'); remove "
     "standbyNeedsActive only if standby starts no replication",
 )
 

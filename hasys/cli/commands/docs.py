@@ -1,4 +1,4 @@
-"""The ``hasys docs`` command, which prints and searches the manual that is installed with this version."""
+"""Prints and searches the installed manual, for ``hasys help`` and under the former name ``docs``."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from hasys.model.errors import NotFound
 PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
 _SUFFIXES = (".md", ".yaml", ".json")
-_SEARCH_PATH = ("guides", "tutorial", "advanced", "concepts", "reference")
+_SEARCH_PATH = ("guides", "advanced", "concepts", "reference")
 _HEADINGS_PER_PAGE = 3
 _PAGES_PER_HINT = 3
 _PAGES_PER_SEARCH = 8
 
 
 def list_pages() -> list[str]:
-    """Return the names of all pages and examples, such as ``guides/two-nodes`` or
+    """Return the names of all pages and examples, such as ``guides/two-servers`` or
     ``examples/web.yaml``.
     """
     return [
@@ -48,8 +48,9 @@ def resolve_page(name: str) -> str | None:
     for candidate in (name, f"{name}/README", *(f"{directory}/{name}" for directory in _SEARCH_PATH)):
         if candidate in pages:
             return candidate
-    if former := FORMER_PAGE_NAMES.get(name) or FORMER_PAGE_NAMES.get(f"{name}/README"):
-        return former
+    for candidate in (*(f"{directory}/{name}" for directory in ("tutorial", *_SEARCH_PATH)), name, f"{name}/README"):
+        if candidate in FORMER_PAGE_NAMES:
+            return FORMER_PAGE_NAMES[candidate]
     matches = {page for known, page in (pages | FORMER_PAGE_NAMES).items() if known.endswith(f"/{name}")}
     return matches.pop() if len(matches) == 1 else None
 
@@ -86,7 +87,7 @@ def _format_matches(term: str, matches: dict[str, list[Section]]) -> str:
     best = next(iter(matches.values()))[0]
     introduction = msg(
         "cli_docs.search_results",
-        "These pages match {term!r} best. Print one with 'hasys docs PAGE'.",
+        "These pages match {term!r} best. Print one with 'hasys help PAGE'.",
         term=term,
     )
     lines = [_fit_terminal(f"# {best.heading} ({best.page})\n\n{best.text}\n"), translate(introduction), ""]
@@ -115,7 +116,7 @@ def _former_name_hint(requested: str, page: str) -> str:
         lines.append(
             msg(
                 "cli_docs.health_hint",
-                "for the cluster's health, run 'hasys status'; for health checks, run 'hasys docs guides/monitors'",
+                "for the cluster's health, run 'hasys status'; for health checks, run 'hasys help own-program'",
             )
         )
     elif others := [other for other in _search_manual(requested) if other != page][:_PAGES_PER_HINT]:
@@ -152,7 +153,7 @@ def docs(page: str, listed: bool) -> None:
     else:
         raise NotFound(
             msg(
-                "cli_docs.page_not_found", "page {page!r} not found; list the pages with 'hasys docs --list'", page=page
+                "cli_docs.page_not_found", "page {page!r} not found; list the pages with 'hasys help --list'", page=page
             )
         )
     if sys.stdout.isatty():

@@ -364,7 +364,7 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
         echo(
             msg(
                 "cli_init.detection_summary",
-                "  a node has failed after {duration} without a heartbeat ('hasys help failure-detection')",
+                "  a node has failed after {duration} without a heartbeat ('hasys help networks')",
                 duration=format_seconds(plan.detection.seconds),
             )
         )
@@ -380,7 +380,7 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
         echo(
             msg(
                 "cli_init.two_node_summary",
-                "  two nodes, policy {policy}: {notice} ('hasys help two-nodes'); --witness NAME=ADDR makes failover "
+                "  two nodes, policy {policy}: {notice} ('hasys help two-servers'); --witness NAME=ADDR makes failover "
                 "automatic and safe",
                 policy=plan.policy,
                 notice=_POLICY_NOTICES[plan.policy],

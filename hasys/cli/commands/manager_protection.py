@@ -58,7 +58,7 @@ def protect(
     instance at its own address.
 
     If the manager is already protected, the command updates the units and the emergency addresses on the group's nodes.
-    See 'hasys help manager-high-availability'.
+    See 'hasys help web-manager'.
     """
     require_root()
     if existing := run_with_client(steps.find_manager_group):

@@ -299,7 +299,7 @@ def replace(
     NEW may be the same name as OLD. The command is refused if a failed OLD has the only current replica of some data.
 
     In a two-node cluster without a witness, OLD must be powered off and NEW must be the same name. Run the command as
-    root on the surviving node. It revokes the keys of OLD. See 'hasys help two-nodes-replace'.
+    root on the surviving node. It revokes the keys of OLD. See 'hasys help servers'.
     """
     if (survivor := _prepare_local_server(needs_ca=ca is None)) is not None:
         from hasys.cli.commands.member_replace_peer import replace_peer

@@ -81,7 +81,7 @@ def upgrade(ctx: click.Context, unit_dir: Path, dry_run: bool, output: str) -> N
 
     This command downloads nothing, so install the new version first. It then restarts hasys's own processes that still
     run the old version, one at a time, while the groups keep running. It is the same as 'hasys renew --needed'. The
-    .deb and .rpm packages do this automatically. For all steps, see 'hasys help --manual upgrade'.
+    .deb and .rpm packages do this automatically. For all steps, see 'hasys help --manual maintenance'.
 
     To upgrade a group to a later version of its module, use 'hasys module upgrade'.
     """

@@ -31,7 +31,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
     'hasys install --config FILE --remove', and 'hasys install --config FILE --start' undoes it.
 
     The machine remains a member of its cluster, and counts as down. To take it out of a cluster that keeps running, use
-    'hasys node leave' instead. For all steps, see 'hasys help --manual uninstall'.
+    'hasys node leave' instead. For all steps, see 'hasys help --manual install'.
     """
     config = load_local_config(path)
     if asyncio.run(was_removed(config)):
@@ -41,7 +41,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
             node=config.name,
             cluster=config.cluster,
         )
-        next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys help --manual uninstall'")
+        next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys help --manual install'")
     else:
         if config.me.runs_groups:
             from hasys.node.restored_data import check_no_restore  # A witness may run on Windows.
@@ -58,7 +58,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
         next_steps = msg(
             "cli_uninstall.next_steps",
             "to end its membership, run 'hasys node remove {node}' on another server; to remove the program, see "
-            "'hasys help --manual uninstall'",
+            "'hasys help --manual install'",
             node=config.name,
         )
     if not yes:

@@ -49,7 +49,7 @@ def menu(config_path: Path | None) -> None:
     """Operate this node from a numbered menu: start, stop, process status and repair.
 
     The menu works on any terminal, without a majority, and while hasys is stopped. It prints each command that it runs,
-    and asks for confirmation before it interrupts a service or can lose data. See 'hasys help console-menu'.
+    and asks for confirmation before it interrupts a service or can lose data. See 'hasys help daily-operation'.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise Refused(msg("menu.needs_terminal", "the menu needs a terminal; in a script, use the other commands"))

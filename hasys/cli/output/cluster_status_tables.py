@@ -198,7 +198,7 @@ def format_detection(cluster: api.ClusterView) -> str:
         )
     return msg(
         "status_view.detection_differs",
-        "detection {duration} (not the configured {detection}; see 'hasys help failure-detection')",
+        "detection {duration} (not the configured {detection}; see 'hasys help networks')",
         duration=actual,
         detection=str(detection),
     )

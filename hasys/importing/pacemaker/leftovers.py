@@ -54,7 +54,7 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
             msg(
                 "pacemaker_import.quorum",
                 "hasys stops the groups without a majority, whatever no-quorum-policy says; two nodes need a witness "
-                "or a two-node policy (see 'hasys help two-nodes')",
+                "or a two-node policy (see 'hasys help two-servers')",
             ),
             setting.line if setting else 0,
         )

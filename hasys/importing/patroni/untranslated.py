@@ -22,7 +22,7 @@ _REASONS_BY_KEYS = {
         "import_patroni.rest_api", "only the health checks of the REST API remain; hasys has its own API"
     ),
     "log": msg("import_patroni.log", "the log of hasys is configured in node.yaml"),
-    "watchdog": msg("import_patroni.watchdog", "configure the watchdog in node.yaml; see 'hasys help fencing'"),
+    "watchdog": msg("import_patroni.watchdog", "configure the watchdog in node.yaml; see 'hasys help tested'"),
     "ttl loop_wait retry_timeout": msg(
         "import_patroni.timing", "failure detection is set for the whole cluster, in spec.profile of the Cluster"
     ),

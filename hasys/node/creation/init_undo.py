@@ -41,7 +41,7 @@ def check_cluster_unused(config: NodeConfig) -> None:
             msg(
                 "init_undo.has_groups",
                 "cluster {cluster} has groups ({names}), so it is not removed; to take only this machine out, run "
-                "'hasys node leave', and to remove the cluster, see 'hasys help --manual uninstall'",
+                "'hasys node leave', and to remove the cluster, see 'hasys help --manual install'",
                 cluster=config.cluster,
                 names=", ".join(groups),
             )

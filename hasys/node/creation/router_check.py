@@ -178,7 +178,7 @@ class _EchoTest:
             warnings.append(
                 msg(
                     "router.logs_martians",
-                    "the kernel logs echoes as 'martian source', because log_martians is on; 'hasys help gateway' "
+                    "the kernel logs echoes as 'martian source', because log_martians is on; 'hasys help two-servers' "
                     "has a firewall rule that prevents this",
                 )
             )

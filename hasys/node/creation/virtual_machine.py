@@ -42,7 +42,7 @@ def recommend_detection(plan: ClusterPlan) -> str:
         "cli_init.virtual_machine",
         "note: this is a virtual machine ({name}). A snapshot or a live migration that pauses the Active for more "
         "than {duration} causes a failover. To tolerate {tolerated}, at the cost of slower failovers, use "
-        "--heartbeat-interval {interval} --heartbeat-misses {misses}; 'hasys help failure-detection' shows how to "
+        "--heartbeat-interval {interval} --heartbeat-misses {misses}; 'hasys help networks' shows how to "
         "change an existing cluster",
         name=name,
         duration=format_seconds(round(seconds, 1)),

@@ -43,7 +43,7 @@ def check_repository(config_file: Path, group: str, spec: pb.GroupBackup) -> Fin
         anyio.run(Repository(spec.repository, directory).read_id)
     except HasysError as error:
         fix = msg(
-            "doctor.fix_backups", "this node cannot take backups until you fix this; see 'hasys help data-backup'"
+            "doctor.fix_backups", "this node cannot take backups until you fix this; see 'hasys help --manual backup'"
         )
         return Finding(WARN, title, str(error), fix)
     can_delete = _can_delete(spec.repository, directory, backup_secrets.read_set(config_file, spec.secrets))

@@ -49,7 +49,9 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
 
 
 def _check_wins_servers(spec: pb.NetbiosNameSpec) -> Iterator[Finding]:
-    fix = msg("doctor.fix_netbios", "fix this before the group fails over to this node; see 'hasys help netbios-names'")
+    fix = msg(
+        "doctor.fix_netbios", "fix this before the group fails over to this node; see 'hasys help web-and-file-servers'"
+    )
     for server in spec.wins_servers:
         problem = anyio.run(check_server, server, spec.name.upper())
         yield Finding(

@@ -22,7 +22,7 @@ def check_configured_router(config: NodeConfig) -> Iterator[Finding]:
     except RouterNotTested as error:
         yield Finding(WARN, _CHECK, str(error), msg("doctor.router_not_tested", "run this command as root"))
     except Refused as error:
-        fix = msg("doctor.router_unusable", "no group fails over automatically; see 'hasys help gateway'")
+        fix = msg("doctor.router_unusable", "no group fails over automatically; see 'hasys help two-servers'")
         yield Finding(BAD, _CHECK, str(error), fix)
     else:
         yield Finding(WARN if report.warnings else GOOD, _CHECK, report.summary, join_texts("; ", report.warnings))

@@ -89,7 +89,7 @@ def run(config: NodeConfig) -> None:
         raise ConfigRefused(
             msg(
                 "health_endpoint.not_configured",
-                "{path}: health is not set; see 'hasys help external-load-balancers'",
+                "{path}: health is not set; see 'hasys help load-balancing'",
                 path=config.path,
             )
         )

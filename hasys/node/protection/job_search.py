@@ -98,7 +98,7 @@ def _check_added(name: str, jobs: list[LocalJob], group: str) -> None:
         raise Refused(
             msg(
                 "jobs.not_found",
-                "{name} is no scheduled job of this server; see 'hasys help scheduled-jobs'",
+                "{name} is no scheduled job of this server; see 'hasys help own-program'",
                 name=name,
             )
         )

@@ -2,5 +2,5 @@
 
 The process is an ordinary API client. The store, agent and guard do not import OpenTelemetry, carry none of its cost,
 and are unaffected if this process dies. Every exporter reports on the whole cluster, so one surviving exporter is
-enough. Two exporters use the same names and IDs for the same data (docs/guides/monitoring.md).
+enough. Two exporters use the same names and IDs for the same data (docs/advanced/monitoring.md).
 """

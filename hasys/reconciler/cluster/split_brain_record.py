@@ -2,7 +2,7 @@
 
 The other node's work prevails, and the store learns about the episode only through two events. Data written on this
 node in the meantime stays where the applications put it. The record tells an administrator when the episode began and
-ended, why it happened, and what ran, so that they can find that data. See docs/guides/two-nodes.md.
+ended, why it happened, and what ran, so that they can find that data. See docs/guides/two-servers.md.
 """
 
 from __future__ import annotations

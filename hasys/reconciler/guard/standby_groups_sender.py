@@ -1,7 +1,7 @@
 """Tell the guard of a two-node cluster which groups this node would take over from their Active.
 
 Once the other node is unreachable, the store can no longer be read. The guard therefore needs this information in
-advance, and then decides according to the two-node policy. See docs/guides/two-nodes.md.
+advance, and then decides according to the two-node policy. See docs/guides/two-servers.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Test migrating from the built-in store to etcd and back while a client probes the address.
 
-The steps are those in docs/guides/etcd.md.
+The steps are those in docs/advanced/etcd.md.
 """
 
 from __future__ import annotations

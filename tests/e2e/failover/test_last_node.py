@@ -1,4 +1,4 @@
-"""Test successive failures of three voters while clients write (docs/guides/quorum-loss.md)."""
+"""Test successive failures of three voters while clients write (docs/guides/service-down.md)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Test two nodes without a third voter under the policy ``safe``, on real kernels.
 
-The tests cover the rows of docs/guides/two-nodes.md. The last test lets two nodes serve and leaves clients that have
+The tests cover the rows of docs/guides/two-servers.md. The last test lets two nodes serve and leaves clients that have
 learned the wrong one, so no test may come after it.
 """
 

@@ -1,6 +1,7 @@
 """Test two nodes without a third voter under the policy ``alone-allowed``, on real kernels.
 
-The tests cover the rows of docs/guides/two-nodes.md. Both nodes may serve while the link is cut, so only the rows with
+The tests cover the rows of docs/reference/two-node-policies.md.
+Both nodes may serve while the link is cut, so only the rows with
 an intact link check for two holders.
 """
 

@@ -1,6 +1,6 @@
 """Test two nodes without a third voter under the policy ``arbiter``, on real kernels.
 
-The tests cover the rows of docs/guides/two-nodes.md. The shared disk is an image with one loop device per machine, so
+The tests cover the rows of docs/guides/two-servers.md. The shared disk is an image with one loop device per machine, so
 that each machine can lose the disk separately. Both devices work on the same pages of the image and bypass their own
 page caches.
 """

@@ -1,6 +1,7 @@
 """Test two nodes behind a Linux router under the policy ``gateway``, on real kernels.
 
-The tests cover the table of failures in docs/guides/gateway.md. The router is also the default gateway of both nodes.
+The tests cover the table of failures in docs/reference/two-node-policies.md.
+The router is also the default gateway of both nodes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Two Linux nodes, and a Windows PC under Wine that is the witness, the operator's desk and the manager's host.
 
-The tests share one cluster and follow docs/guides/windows.md.
+The tests share one cluster and follow docs/advanced/windows.md.
 """
 
 from __future__ import annotations

@@ -34,19 +34,19 @@ def source_strings() -> list[str]:
 
 
 def test_page_and_example_are_printed(hasys: Run) -> None:
-    assert hasys("docs", "two-nodes").stdout == (ROOT / "docs/guides/two-nodes.md").read_text("utf-8")
+    assert hasys("docs", "two-nodes").stdout == (ROOT / "docs/guides/two-servers.md").read_text("utf-8")
     assert yaml.safe_load_all(hasys("docs", "examples/web.yaml").stdout)
     assert hasys("docs").stdout == (ROOT / "docs/README.md").read_text("utf-8")
 
 
 def test_every_listed_page_can_be_printed(hasys: Run) -> None:
     listed = hasys("docs", "--list").stdout.split()
-    assert {"guides/two-nodes", "reference/manifests", "examples/grafana/hasys.json"} <= set(listed)
+    assert {"guides/two-servers", "reference/manifests", "examples/grafana/hasys.json"} <= set(listed)
     assert [name for name in listed if hasys("docs", name).exit_code] == []
 
 
 @pytest.mark.parametrize(
-    ("short", "page"), [("no-majority", "guides/quorum-loss.md"), ("reference", "reference/README.md")]
+    ("short", "page"), [("no-majority", "guides/service-down.md"), ("reference", "reference/README.md")]
 )
 def test_page_is_found_by_base_name_and_directory_shows_its_readme(hasys: Run, short: str, page: str) -> None:
     assert hasys("docs", short).stdout == (ROOT / "docs" / page).read_text("utf-8")
@@ -68,7 +68,7 @@ def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
 
 def test_every_page_referenced_by_a_message_exists() -> None:
     named = {name for text in source_strings() for name in PAGE_REFERENCE.findall(text)}
-    assert named >= {"two-nodes", "upgrade"}
+    assert named >= {"two-servers", "maintenance"}
     assert {name for name in named if resolve_page(name) is None} == set()
 
 
@@ -86,8 +86,8 @@ def test_no_message_refers_to_a_repository_path(directory: str) -> None:
     [
         ("RPO", "concepts/glossary"),
         ("stonith", "concepts/glossary"),
-        ("rollback", "guides/upgrade"),
-        ("과반수", "ko/troubleshooting"),
+        ("rollback", "advanced/upgrade-and-rollback"),
+        ("과반수", "ko/service-down"),
     ],
 )
 def test_word_that_names_no_page_lists_the_pages_that_contain_it(hasys: Run, word: str, page: str) -> None:
@@ -104,8 +104,8 @@ def test_absent_word_or_mistyped_page_is_refused_without_output(hasys: Run, name
 
 def test_former_name_prints_its_page_with_a_hint_to_other_pages(hasys: Run) -> None:
     result = hasys("docs", "health")
-    assert result.stdout == (ROOT / "docs/guides/external-load-balancers.md").read_text("utf-8")
-    assert "guides/monitors" in result.stderr
+    assert result.stdout == (ROOT / "docs/guides/load-balancing.md").read_text("utf-8")
+    assert "own-program" in result.stderr
     assert "hasys status" in result.stderr
     assert "guides/backup" in hasys("docs", "store").stderr
-    assert hasys("docs", "two-nodes").stderr == ""
+    assert hasys("docs", "two-servers").stderr == ""

@@ -1,4 +1,4 @@
-"""Deterministic two-node clusters for scripting the failure tables in docs/guides/two-nodes.md under each policy."""
+"""Deterministic two-node clusters for scripting the failure tables in docs/guides/two-servers.md under each policy."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A hasys cluster that keeps its state in etcd. Each machine runs an etcd server next to the hasys store.
 
-The etcd servers communicate over a third network, as docs/guides/etcd.md recommends.
+The etcd servers communicate over a third network, as docs/advanced/etcd.md recommends.
 """
 
 from __future__ import annotations

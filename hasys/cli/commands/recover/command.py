@@ -133,7 +133,7 @@ def recover(
     The command finds the cause, shows the safest step and what it may lose, and asks before it acts. It never moves a
     running group. A group that was stopped or is in maintenance mode is recovered only if you name it.
 
-    Without a majority, run the command as root on the server that should serve. See 'hasys help troubleshooting'.
+    Without a majority, run the command as root on the server that should serve. See 'hasys help service-down'.
     """
     if (undo and (group or not standalone)) or (standalone and node):
         raise click.UsageError(

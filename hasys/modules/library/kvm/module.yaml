@@ -34,9 +34,9 @@ needs:
   - test: [virsh, version]
     install: [libvirt-daemon-system, qemu-system-x86]
   - test: [sh, -c, '<file:host-state.sh> moves_with_guest nvram "$@"', needs, <domain>, <folder>]
-    else: "a failover would lose the guest's UEFI variables; shut it down, copy the file in its nvram element to the directory of its disk, and change that path with virsh edit; see 'hasys help windows-applications'"
+    else: "a failover would lose the guest's UEFI variables; shut it down, copy the file in its nvram element to the directory of its disk, and change that path with virsh edit; see 'hasys help vms-and-containers'"
   - test: [sh, -c, '<file:host-state.sh> moves_with_guest tpm "$@"', needs, <domain>, <folder>, <tpm-folder>]
-    else: "a failover would lose the keys in the guest's TPM; use an emulated TPM, and add --set tpm-folder=/var/lib/libvirt/swtpm/UUID with the UUID from virsh domuuid; see 'hasys help windows-applications'"
+    else: "a failover would lose the keys in the guest's TPM; use an emulated TPM, and add --set tpm-folder=/var/lib/libvirt/swtpm/UUID with the UUID from virsh domuuid; see 'hasys help vms-and-containers'"
   - test: [test, -d, <tpm-folder>]     # An upgrade runs no preparation steps, so the module cannot create it.
     else: "the directory for the TPM's state is missing; run 'install -d -m 711 /var/lib/libvirt/swtpm/UUID' with the UUID that virsh domuuid prints on the guest's node"
     when: {tpm-folder: "*"}

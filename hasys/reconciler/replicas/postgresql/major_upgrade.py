@@ -105,7 +105,7 @@ class MajorUpgradeSteps:
             raise Refused(
                 msg(
                     "major_upgrade.two_nodes",
-                    "this command needs a cluster with a witness; 'hasys help postgresql-upgrade' describes the "
+                    "this command needs a cluster with a witness; 'hasys help postgresql-backup' describes the "
                     "upgrade of two nodes",
                 )
             )

@@ -11,7 +11,7 @@ parameters:
     help:
       en: |
         directory: hasys replicates the directory to all servers. Nothing else is needed.
-        volume: DRBD replicates a local disk between the servers. This is fastest; see 'hasys help choosing' for a comparison.
+        volume: DRBD replicates a local disk between the servers. This is fastest; see 'hasys help plan' for a comparison.
         disk: all servers share one disk (SAN, iSCSI).
       ko: |
         directory: hasys가 디렉터리를 모든 노드에 복제합니다. 다른 것은 필요 없습니다.
