@@ -12,7 +12,7 @@ _DRAIN_HINT = msg(
 )
 _START_STOP_HINT = msg(
     "command_hint.start_stop",
-    "use 'hasys stop GROUP' and 'hasys start GROUP'; 'hasys retry GROUP' starts failed resources",
+    "use 'hasys stop GROUP' and 'hasys start GROUP'",
 )
 COMMAND_SUGGESTIONS = {
     "create": msg(
@@ -35,7 +35,7 @@ COMMAND_SUGGESTIONS = {
     **dict.fromkeys(
         ("uncordon", "unstandby", "online"), msg("command_hint.undrain", "use 'hasys maintenance off NODE --evacuate'")
     ),
-    **dict.fromkeys(("cleanup", "refresh", "reset-failed"), msg("command_hint.retry", "use 'hasys retry GROUP'")),
+    **dict.fromkeys(("cleanup", "refresh", "reset-failed"), msg("command_hint.retry", "use 'hasys start GROUP'")),
     **dict.fromkeys(("enable", "disable"), _START_STOP_HINT),
     **dict.fromkeys(
         ("list", "ls", "show", "resource", "resources", "cat"),

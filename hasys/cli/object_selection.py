@@ -200,6 +200,8 @@ def _parse_kinds(spelling: str) -> tuple[str, ...]:
                     kind=word,
                     kinds=_format_kind_list(),
                 )
+                + "; "
+                + msg("selection.settings_hint", "for the settings of a group or a node, see 'hasys config --help'")
             )
         kinds |= dict.fromkeys((kind.name,) if kind is not None else _KIND_ALIASES[word.lower()])
     return tuple(kinds)

@@ -66,6 +66,8 @@ FORMER_FLAGS = {
     "--revert": "--undo",
     "--rollback": "--undo",
 }
+DUPLICATE_FLAGS = {"-n GROUP": "-g GROUP", "diff --json": "-o json", "events -w, --watch": "-f, --follow"}
+"""The hidden spellings that apply only to some commands."""
 
 
 def current_spelling(command: str) -> str:

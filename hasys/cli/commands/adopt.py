@@ -50,6 +50,8 @@ def adopt(
     PRODUCT is keepalived, pacemaker or patroni. Run the command as root on one of its nodes. It reads the live setup,
     shows the plan, and takes over the addresses, mounts and databases in place, without restarting them.
 
+    For HA_SYS V5 and SafeKit, convert the configuration with 'hasys config import' instead.
+
     The nodes finish the handover by themselves if this command is interrupted. See 'hasys help migration'.
     """
     if describe_node:

@@ -27,7 +27,7 @@ _POLL_SECONDS = 0.3
 _MAX_SILENCE_SECONDS = 600.0
 """How long to follow a task whose node does not respond. Some tasks restart the node's processes."""
 _COMMANDS_WITH_SECRET_RESULTS = frozenset(
-    ("backup", "cert", "data", "invite", "manager", "member", "quarantine", "run", "--exec")
+    ("backup", "cert", "config", "data", "invite", "manager", "member", "quarantine", "run", "--exec")
 )
 
 

@@ -93,7 +93,7 @@ def diff(
         return
     if response.differences:
         print_table(("NODE", "SEVERITY", "KEY", "DIFFERENCE"), [_row(item) for item in response.differences])
-    for line in _summary_lines(response):
+    for line in summary_lines(response):
         print_message(line)
     if fix and any(item.severity == BREAKING and not item.accepted for item in response.differences):
         raise Refused(
@@ -128,7 +128,8 @@ def _row(item: api.DifferenceView) -> list[str | Text]:
     return [Text(item.node), severity, Text(item.key), Text(translate(message))]
 
 
-def _summary_lines(response: api.DifferencesResponse) -> Iterator[str]:
+def summary_lines(response: api.DifferencesResponse) -> Iterator[str]:
+    """Yield what the list of differences does not show, such as the nodes that have not reported."""
     if response.omitted:
         yield msg("cli_diff.omitted", "{count} more differences are not listed", count=response.omitted)
     if response.unreported:

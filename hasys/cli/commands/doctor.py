@@ -57,7 +57,11 @@ _CHECK_LABELS = {"ways to others": "connectivity", "authority": "CA certificate"
 
 def check_machine(path: Path | None, output: str) -> None:
     """Check this machine and a node's configuration. Raise ``Refused`` if a problem would keep hasys from working."""
-    findings = list(run_checks(path or _local_config_path()))
+    report_findings(list(run_checks(path or _local_config_path())), output)
+
+
+def report_findings(findings: list[Finding], output: str) -> None:
+    """Print the findings and their fixes. Raise ``Refused`` if one of them is bad."""
     if output == "json":
         print_json([{"check": f.check, "state": f.state, "found": f.detail, "mend": f.fix} for f in findings])
     else:

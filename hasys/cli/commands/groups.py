@@ -31,8 +31,29 @@ data = TableGroup(
 )
 
 
+class _Doctor(TableGroup):
+    """A group in which any word that is not a subcommand is the name of a group to check."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        has_second_name = len(args) > 1 and not args[1].startswith("-")  # The first is a mistyped subcommand.
+        if args[0] in self.table or args[0].startswith("-") or has_second_name:
+            return super().resolve_command(ctx, args)
+        if IS_WINDOWS:
+            raise needs_linux("'hasys doctor'")
+        from hasys.cli.commands.doctor_group import check_group
+
+        return "", check_group, args
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[click.shell_completion.CompletionItem]:
+        from hasys.cli.name_completion import GROUP
+
+        return [*super().shell_complete(ctx, incomplete), *GROUP.shell_complete(ctx, self.params[0], incomplete)]
+
+
 @click.group(
-    cls=TableGroup,
+    cls=_Doctor,
     table=DOCTOR_COMMANDS,
     invoke_without_command=True,
     subcommand_metavar="[GROUP | COMMAND [ARGS]...]",
@@ -63,6 +84,8 @@ def doctor(ctx: click.Context, path: Path | None, output: str) -> None:
         if path is not None:
             ctx.fail(msg("cli_doctor.config_alone", "--config applies only to the check of this machine"))
         if output == "json":
+            if ctx.invoked_subcommand == "support":
+                raise click.NoSuchOption("--output", ctx=ctx)
             ctx.default_map = {ctx.invoked_subcommand: {"output": output}}
         return
     if IS_WINDOWS:

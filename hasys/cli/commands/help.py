@@ -12,7 +12,7 @@ from hasys.cli.help_format import write_rows
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, CommandWithForms
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
-from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS
+from hasys.model.former_names import DUPLICATE_FLAGS, FORMER_COMMANDS, FORMER_FLAGS
 
 
 def _complete_word(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -70,7 +70,7 @@ def _format_other_commands(root: click.Context) -> str:
     def rows_of(section: str) -> dict[str, str]:
         return {name: entry.summary for name, entry in entries.items() if entry.section == section}
 
-    former = {name: f"hasys {current}" for name, current in FORMER_COMMANDS.items()} | FORMER_FLAGS
+    former = {name: f"hasys {current}" for name, current in FORMER_COMMANDS.items()} | FORMER_FLAGS | DUPLICATE_FLAGS
     formatter = root.make_formatter()
     for heading, rows in (
         (ADVANCED, rows_of(ADVANCED)),

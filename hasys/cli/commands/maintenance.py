@@ -188,16 +188,15 @@ def show_status(output: str) -> None:
     ]
     if output == "json":
         print_json([{"kind": kind, "name": name, "reason": reason} for kind, name, reason in entries])
-    elif entries:
+        return
+    notes = [*map(_describe_drain, run_with_client(_list_drained))]
+    notes += [_describe_pause(group.name) for group in status.groups if group.paused]
+    if entries:
         print_table(("KIND", "NAME", "REASON"), [(kind, name, translate(reason)) for kind, name, reason in entries])
-    else:
+    elif not notes:
         print_message(msg("cli_maintenance.none", "no group or node is in maintenance mode"))
-    if output != "json":
-        for node in run_with_client(_list_drained):
-            warn(_describe_drain(node))
-        for group in status.groups:
-            if group.paused:
-                warn(_describe_pause(group.name))
+    for note in notes:
+        warn(note)
 
 
 def _locate(spec: pb.OperationSpec, target: str) -> api.StatusResponse:

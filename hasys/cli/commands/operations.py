@@ -27,7 +27,7 @@ from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import HasysError, NoMajority, Refused, Unavailable, Unreached
+from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unavailable, Unreached
 from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS, is_job_name
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -258,8 +258,15 @@ def start(group: str, node: str, reason: str, timeout: float) -> None:
     with reword_operation_errors(spec):
         status = run_even_alone(lambda cluster: cluster.status())
     # Without a majority, the node itself retries on a start.
-    if status.cluster.quorum and any(view.name == group and _has_failed_on(view, node) for view in status.groups):
-        spec.type, spec.node = _OperationType.Retry, ""
+    failed = [view for view in status.groups if view.name == group and _has_failed_on(view, node)]
+    if status.cluster.quorum and failed:
+        try:
+            execute(pb.OperationSpec(type=_OperationType.Retry, group=group, reason=reason), timeout)
+            return
+        except (Refused, TimedOut) as error:
+            if failed[0].phase == "Failed":
+                raise
+            warn(str(error))  # Scripts rely on success if the group serves, even without an optional resource.
     execute(spec, timeout)
 
 
@@ -268,11 +275,12 @@ def _has_failed_on(group: api.GroupView, node: str) -> bool:
 
     A retry also forgets the failures on the other nodes, so a start of a healthy group must not become one.
     """
-    if group.stopped or node not in ("", group.active):
+    failed_on = {resource.node for resource in group.resources if resource.state == "Failed"}
+    if group.stopped or (node and node not in failed_on):
         return False
-    if group.seats or group.phase == "Degraded":
-        return any(resource.state == "Failed" for resource in group.resources)
-    return bool(group.active) and group.phase == "Failed"
+    if group.seats:
+        return any(instance.phase == "Failed" for instance in group.seats)
+    return group.phase == "Failed" or (group.phase == "Degraded" and group.active in failed_on)
 
 
 @click.command()

@@ -133,7 +133,7 @@ def render_checklist(
     yield from _note_lines(
         msg(
             "cli_checklist.do_not_confirm",
-            "While the link is down, its groups wait. Do not run 'hasys cluster site confirm'.",
+            "Without the link, its groups wait. Never run 'hasys cluster site confirm'.",
         )
     )
     yield from _step_lines(

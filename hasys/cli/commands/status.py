@@ -110,8 +110,6 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
         print_renderables([render_status(current, time_formatter=make_time_formatter())])
         for text in _describe_unfinished_commands(current, group):
             echo("\n" + text)  # A remedy that was wrapped like the tables could not be pasted.
-        if any(view.phase in ("Blocked", "Failed") and not (view.stopped or view.held_by) for view in current.groups):
-            warn("\n" + msg("cli_status.recover_hint", "To bring the service back, run 'hasys recover'."))
 
 
 def _report_unfinished_restore() -> pb.UnfinishedCommand | None:

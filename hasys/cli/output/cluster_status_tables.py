@@ -35,6 +35,7 @@ from hasys.cli.output.printing import (
 )
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
 from hasys.cli.output.restore_summary import summarize_restore
+from hasys.cli.output.status_headline import list_headlines, without_repeated_causes
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -68,13 +69,15 @@ def render_status(
     """Return the status page: the cluster summary, the nodes, the groups with their resources, and the latest
     events.
     """
+    headlines = [_translated_text(line, style="bold") for line in list_headlines(status)]
+    summary, status = _cluster_summary(status), without_repeated_causes(status)
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
-    parts: list[object] = [_cluster_summary(status)]
+    parts: list[object] = [summary]
     if status.cluster.last_node:
         parts += [_translated_text(get_prose(status.cluster, "last_node"), style="bold yellow")]
     if assumption := describe_assumption(status.cluster.policy, status.cluster.arbiter):
         parts += [_translated_text(assumption, style="dim")]
-    parts += [Text()]
+    parts += [Text(), *headlines, Text()] if headlines else [Text()]
     parts += [make_table(("NODE", "ROLE", "STATE", "LEASE", "GUARD", "VERSION", "MESSAGE"), nodes)]
     parts += [Text()]
     if status.groups:

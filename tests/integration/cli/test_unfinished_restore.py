@@ -23,6 +23,7 @@ from tests.support.store.backups import config, make_backup
 __all__ = ["config"]
 
 REMEDY = "hasys restore /root/demo.backup"
+ADVICE = "hasys cluster restore /root/demo.backup"
 
 
 @pytest.fixture
@@ -40,13 +41,13 @@ def member(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> NodeConfig:
 
 @pytest.mark.usefixtures("member")
 def test_status_names_the_remedy_unless_the_cluster_has_a_quorum(hasys: Run, cluster: FakeCluster) -> None:
-    assert REMEDY in hasys("status").output
+    assert ADVICE in hasys("status").output
     assert json.loads(hasys("status", "-o", "json").stdout)["cluster"]["unfinishedCommands"][0]["remedy"] == REMEDY
     cluster.view.Clear()
     cluster.view.cluster.quorum = True
-    assert REMEDY not in hasys("status").output
+    assert ADVICE not in hasys("status").output
     cluster.connect_error = Unavailable("no server")
-    assert REMEDY in hasys("status").output
+    assert ADVICE in hasys("status").output
 
 
 def test_failed_stop_leaves_no_record(member: NodeConfig, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,10 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands import directory
 from hasys.cli.commands.postgresql.status import fetch_status
 from hasys.cli.name_completion import CompletedNameParam, group_option
+from hasys.cli.output.cluster_status_tables import format_named_state
 from hasys.cli.output.database_status import render_database
 from hasys.cli.output.printing import output_option, print_json, print_message, print_renderables
+from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
@@ -32,11 +34,19 @@ def status(name: str, group: str, output: str) -> None:
 
     Covers replicated directories, volumes and PostgreSQL databases. Without an argument, all of them are shown.
     """
-    found = _select(run_even_alone(fetch_status), name, group)
+    current = run_even_alone(fetch_status)
+    found = _select(current, name, group)
+    if not current.cluster.quorum:
+        warn(msg("cli_status.no_majority", "hasys: warning: no majority: showing the state that one server has stored"))
     if output == "json":
         print_json(
             [
-                {"kind": view.kind, "group": owner.name, "name": view.name, **_details(owner, view)}
+                {
+                    "kind": view.kind,
+                    "group": owner.name,
+                    "name": view.name,
+                    **_details(owner, view, has_quorum=current.cluster.quorum),
+                }
                 for owner, view in found
             ]
         )
@@ -50,6 +60,8 @@ def status(name: str, group: str, output: str) -> None:
             click.echo()
         if view.kind == _DATABASE:
             print_renderables(list(render_database(owner, view)))
+        elif not current.cluster.quorum:  # Only a leader can query the nodes.
+            print_message(format_named_state(f"{owner.name}/{view.name}", "Unknown"))
         else:
             from hasys.cli.commands.volume.commands import status as show_volume
 
@@ -139,11 +151,13 @@ def _select(current: api.StatusResponse, name: str, group: str) -> list[_Data]:
     return found
 
 
-def _details(owner: api.GroupView, view: api.ResourceView) -> dict[str, Any]:
+def _details(owner: api.GroupView, view: api.ResourceView, *, has_quorum: bool) -> dict[str, Any]:
     if view.kind == _DIRECTORY:
         return {"copies": [replica_json(replica) for replica in view.copies]}
     if view.kind == _DATABASE:
         return database_json(view.database)
+    if not has_quorum:
+        return {"nodes": []}
     from hasys.cli.commands.volume.status import json_document
     from hasys.workflows.volumes.lookup import list_volumes, query_states
 

@@ -34,6 +34,7 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
+from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.installation.modules import (
     SITE_ADDRESS_KEY,
@@ -113,6 +114,7 @@ def show(name: str) -> None:
     metavar="NAME=ANSWER",
     help="Set a module parameter. Missing parameters are prompted for. Can be repeated.",
 )
+@click.option("--address", default="", metavar="ADDRESS", help="Unused address for the clients, such as 192.0.2.120.")
 @site_address_option
 @click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the module's name.")
 @display_name_option
@@ -145,7 +147,7 @@ def show(name: str) -> None:
 @multi_step(on_hangup="interrupt")
 def install(
     name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, display_name: str, nodes: Sequence[str],
-    out: Path | None, key: str, dry_run: bool, yes: bool, output: str, expect: str, timeout: float,
+    out: Path | None, key: str, dry_run: bool, yes: bool, output: str, expect: str, timeout: float, address: str,
 ) -> None:  # fmt: skip
     """Make a service highly available with a module.
 
@@ -156,6 +158,12 @@ def install(
     'hasys module list' shows the modules. For a running systemd service, 'hasys protect' needs only an address. See
     'hasys help protect-a-service'.
     """
+    if address:
+        if any(setting.startswith("address=") for setting in settings):
+            raise click.UsageError(
+                msg("cli_module.two_addresses", "--address and --set address=... cannot be combined")
+            )
+        settings = [*settings, f"address={complete_address(address, list_local_addresses())}"]
     definition = sources.load_module(name, partial(_confirm_trust_in_signer, key))
     with report_proposal(output, expect, dry_run=dry_run) as report:
         _install(
