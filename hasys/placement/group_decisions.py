@@ -117,8 +117,8 @@ def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
     if view.awaited_survivor and view.has_competitor:
         return msg(
             "placement.competing_survivor",
-            "{node} has continued alone too; run 'hasys site yield NODE' for the server whose writes go to the "
-            "quarantine",
+            "{node} has continued alone too; run 'hasys cluster site yield NODE' for the server whose writes go to "
+            "the quarantine",
             node=view.awaited_survivor,
         )
     if not view.awaited_survivor and (
@@ -131,7 +131,7 @@ def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
         return ""
     return msg(
         "placement.remote_takeover_possible",
-        "{names} may have taken over and cannot be reached; if there was no takeover, run 'hasys site confirm'",
+        "{names} may have taken over and cannot be reached; if there was no takeover, run 'hasys cluster site confirm'",
         names=", ".join(filter(None, (view.awaited_survivor, *view.awaited_members))),
     )
 

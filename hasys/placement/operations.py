@@ -448,7 +448,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         )
         return msg(
             "placement.needs_accept_mixture",
-            "{node} cannot take {group}: {reason}; to try anyway, add --accept-mixture",
+            "{node} cannot take {group}: {reason}; to try anyway, add --accept-inconsistent",
             node=op.node,
             group=op.group,
             reason=mixed,
@@ -458,7 +458,8 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     if fault is not None and others and automation_policy_of(group, builder.view) is AutomationPolicy.AUTO:
         return msg(
             "placement.would_fail_over_again",
-            "{group} would fail over from {node} again ({reason}); run 'hasys pause {group}' first",
+            "{group} would fail over from {node} again ({reason}); run 'hasys maintenance on {group} "
+            "--failover-only' first",
             group=op.group,
             node=op.node,
             reason=fault.text,

@@ -147,10 +147,10 @@ def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Col
         waits.append(
             msg("policy_change.waiting_for_join", "waiting for 'hasys join' on {node}", node=third)
             if is_member
-            else msg("policy_change.add_again", "run 'hasys member add {node} --address ADDR' again", node=third)
+            else msg("policy_change.add_again", "run 'hasys node add {node} --address ADDR' again", node=third)
         )
     if can_undo(record, members):
-        waits.append(msg("policy_change.undo_advice", "to undo, run 'hasys policy undo'"))
+        waits.append(msg("policy_change.undo_advice", "to undo, run 'hasys cluster policy undo'"))
     return concat(goal, ": ", join_texts("; ", waits)) if waits else goal
 
 

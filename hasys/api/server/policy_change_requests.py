@@ -64,7 +64,7 @@ class PolicyChangePlanner:
                 msg(
                     "member_workflow.two_node_policy",
                     "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys "
-                    "uninstall' on each",
+                    "node uninstall' on each",
                     policy=record.mode.policy,
                 )
             )
@@ -80,8 +80,8 @@ class PolicyChangePlanner:
                     msg(
                         "api.removal_endangers_replica",
                         "without {node}, the cluster would have the policy safe, under which the service of {name} "
-                        "can lose its data; use 'hasys member replace', or run 'hasys stop {group}', remove {node}, "
-                        "and choose another policy with 'hasys policy set' before you start the group",
+                        "can lose its data; use 'hasys node replace', or run 'hasys stop {group}', remove {node}, "
+                        "and choose another policy with 'hasys cluster policy set' before you start the group",
                         node=name,
                         name=fault.ref,
                         group=fault.ref.group,

@@ -39,7 +39,7 @@ LATENCY_SAMPLES = 5
 VERSIONS_TO_OBSERVE = 3
 """The number of versions that each node must write to prove that it has read what the other had written before."""
 STORAGE_CHECK, SHARING_CHECK = "arbiter's storage", "arbiter's consistency"
-_SEE_GUIDE = msg("doctor_arbiter.see_guide", "see 'hasys docs arbiter'")
+_SEE_GUIDE = msg("doctor_arbiter.see_guide", "see 'hasys help arbiter'")
 
 
 @dataclass(frozen=True, slots=True)

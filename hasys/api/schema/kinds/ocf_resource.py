@@ -68,7 +68,8 @@ def explain_unsupported_promotion(agent: str) -> str:
         return ""
     return msg(
         "promotable.paf_unsupported",
-        "PAF (pgsqlms) works only with Pacemaker; use a PostgreSQL resource instead (see 'hasys docs postgresql')",
+        "PAF (pgsqlms) works only with Pacemaker; use a PostgreSQL resource instead (see 'hasys help --manual "
+        "postgresql')",
     )
 
 

@@ -53,7 +53,7 @@ def _check_against_state(ref: Ref, pooler: pb.Pooler, state: PendingState) -> It
             "spec.database",
             msg(
                 "validation.pooler_unknown_database",
-                "group {group!r} has no PostgreSQL {name!r}; list the databases with 'hasys get postgresql'",
+                "group {group!r} has no PostgreSQL {name!r}; list the databases with 'hasys config get postgresql'",
                 group=spec.database_group,
                 name=spec.database,
             ),
