@@ -40,7 +40,7 @@ def review_plan(plan: AdoptionPlan, policy: str, sites: Mapping[str, str], fenci
                 "adoption.backup_script_with_safe",
                 "a notify script runs for BACKUP, and the two-node policy safe never promotes a BACKUP, so a MASTER "
                 "that restarts empty could erase its replica; add a witness or choose another policy (see 'hasys "
-                "help two-nodes')",
+                "help two-servers')",
             )
         )
     for obj in _select(plan, "Fencing"):

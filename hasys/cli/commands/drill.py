@@ -219,7 +219,7 @@ def _print_report(groups: Sequence[str], report: pb.DrillReport, output: str) ->
                 msg(
                     "cli_drill.no_monitor",
                     "no monitor checked the data, so this drill shows only that the programs start; see 'hasys help "
-                    "monitors'",
+                    "own-program'",
                 )
             )
 

@@ -105,7 +105,7 @@ def _read_local_groups(config: NodeConfig) -> list[str]:
             msg(
                 "init_undo.state_unknown",
                 "cannot check whether cluster {cluster} has groups, because it has no leader; see 'hasys help "
-                "--manual uninstall'",
+                "--manual install'",
                 cluster=config.cluster,
             )
         )

@@ -63,7 +63,7 @@ def check_repository(config_file: Path, group: str, spec: pb.GroupBackup) -> Fin
         fix = msg(
             "doctor.protect_backups",
             "an intruder could destroy them, unless the storage keeps snapshots or versions; see 'hasys help "
-            "data-backup'",
+            "--manual backup'",
         )
     return Finding(WARN if fix else GOOD, title, concat(spec.repository, ": ", detail), fix)
 
