@@ -15,7 +15,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.config.node_yaml_parser import load
+from hasys.config.editable_keys import list_settings
+from hasys.config.node_yaml_parser import load, read_yaml
+from hasys.util.files import read_text
 from hasys.util.role_lock import RoleLock
 
 POLL_SECONDS = 0.25
@@ -33,8 +35,11 @@ def print_inventory(config: Path, paths: Sequence[str]) -> None:
     from hasys.monitors.host_inventory import collect_inventory
 
     os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
-    response = collect_inventory(load(config).name, paths)
+    node = load(config)
+    response = collect_inventory(node.name, paths)
     response.settings = config.read_text("utf-8", "replace")
+    for setting in list_settings(read_yaml(read_text(config)), is_witness=not node.me.runs_groups):
+        response.editable_settings[setting.key] = setting.value
     sys.stdout.buffer.write(response.SerializeToString())
     sys.stdout.buffer.flush()
     os._exit(0)  # A thread may be stuck on a hung file system.

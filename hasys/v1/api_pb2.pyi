@@ -4182,6 +4182,26 @@ class InventoryResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class EditableSettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NODE_FIELD_NUMBER: _builtins.int
     TIME_FIELD_NUMBER: _builtins.int
     INTERFACES_FIELD_NUMBER: _builtins.int
@@ -4192,6 +4212,7 @@ class InventoryResponse(_message.Message):
     DRBD_FIELD_NUMBER: _builtins.int
     PATHS_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
+    EDITABLE_SETTINGS_FIELD_NUMBER: _builtins.int
     MISSING_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -4220,6 +4241,10 @@ class InventoryResponse(_message.Message):
         """The paths named in the request."""
 
     @_builtins.property
+    def editable_settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The values that "hasys config show NODE" lists, by key."""
+
+    @_builtins.property
     def missing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The items that could not be read, each with the reason."""
 
@@ -4236,12 +4261,13 @@ class InventoryResponse(_message.Message):
         drbd: _abc.Iterable[_builtins.str] | None = ...,
         paths: _abc.Iterable[Global___PathFacts] | None = ...,
         settings: _builtins.str = ...,
+        editable_settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         missing: _abc.Iterable[_builtins.str] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "disks", b"disks", "drbd", b"drbd", "file_systems", b"file_systems", "interfaces", b"interfaces", "missing", b"missing", "node", b"node", "paths", b"paths", "settings", b"settings", "time", b"time", "units", b"units", "users", b"users"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "disks", b"disks", "drbd", b"drbd", "editable_settings", b"editable_settings", "file_systems", b"file_systems", "interfaces", b"interfaces", "missing", b"missing", "node", b"node", "paths", b"paths", "settings", b"settings", "time", b"time", "units", b"units", "users", b"users"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -144,7 +144,8 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
         all_groups="state done node step pending updated", administrators="command output message"
     ),
     "InventoryResponse": Fields(  # An editor must choose an interface. The rest concerns all users of the machine.
-        "node interfaces", administrators="time disks file_systems units users drbd paths settings missing"
+        "node interfaces",
+        administrators="time disks file_systems units users drbd paths settings editable_settings missing",
     ),
     "InterfaceFacts": Fields("name link speed", administrators="mac addresses"),
 }  # fmt: skip

@@ -43,7 +43,7 @@ class Site:
     """The cluster ``shop`` with the group ``shop``, and a client that records each acknowledged write."""
 
     def __init__(self, lab: Lab, *, has_witness: bool, ceiling: str) -> None:
-        self.lab, self.rebooted = lab, list[str]()
+        self.lab, self.ceiling, self.rebooted = lab, ceiling, list[str]()
         lab.record.data.chmod(0o711)  # The manager's user must be able to traverse it.
         machines = {name: self.boot(name) for name in ("n1", "n2", "w")[: 3 if has_witness else 2]}
         members = [f"--{'witness' if n == 'w' else 'node'}={n}={','.join(_addresses(m))}" for n, m in machines.items()]
@@ -139,6 +139,39 @@ def _finish_task(tab: Page, rights: Rights = ADMINISTRATOR) -> Locator:
     wait_for(tab, "en", ended, rights)
     assert ended.get_attribute("data-task-state") == "Succeeded", ended.inner_text()
     return ended
+
+
+@proves("A18", "A22", "F12")
+@pytest.mark.parametrize(
+    "site", [{"has_witness": False, "ceiling": each} for each in ("admin", "operator")], indirect=True
+)
+def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Site, tab: Page) -> None:
+    n2, approvals = site.lab.machines["n2"], []
+
+    def approve(command: str) -> None:
+        approvals.append(command)
+        n2.spawn(*hasys_command(), *command.split()[1:], "--yes")
+
+    rights = Rights(PASSWORD, approve)
+    _switch_to_korean(tab)
+    open_nodes(tab, "ko", "n1")
+    click(tab, "ko", "settings.tab_nodes")
+    tab.get_by_label(page_text("ko", "nodeSettings.target")).select_option("")
+    if site.ceiling == "operator":
+        click(tab, "ko", "nodeSettings.load")
+    reboot = tab.get_by_label(page_text("ko", "nodeSettings.field_reboot"), exact=True)
+    wait_for(tab, "ko", reboot, rights)
+    reboot.check()
+    tab.get_by_label(page_text("ko", "nodeSettings.field_commonStart_command")).fill("/bin/echo '시작 1'")
+    tab.screenshot(path="/tmp/settings_page.png", full_page=True)
+    click(tab, "ko", "nodeSettings.save")
+    wait_for(tab, "ko", tab.locator("[data-task-state=Succeeded], [data-task-state=Failed]"), rights)
+    for node in ("n1", "n2"):
+        shown = site.hasys("config", "show", node)
+        assert "systemctl reboot" in shown
+        assert "/bin/echo '시작 1'" in shown
+    assert len(approvals) == (2 if site.ceiling == "operator" else 0)
+    site.wait_serving()
 
 
 def _remove(tab: Page, node: str) -> None:

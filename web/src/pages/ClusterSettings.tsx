@@ -13,10 +13,12 @@ import { ObjectForm } from '../form/ObjectForm'
 import { useI18n } from '../i18n/format'
 import { useCluster } from '../state/liveStore'
 import { clusterPath } from '../state/url'
+import PolicyChange from './servers/PolicyChange'
+import { NodeSettings } from './settings/NodeSettings'
 import classes from './settings/Settings.module.css'
 import { SettingsTabs } from './settings/SettingsTabs'
 
-/** Render the cluster-wide settings: timing, and the fencing of lost nodes. */
+/** Render the cluster-wide settings: timing, the fencing of lost nodes, and the nodes' own settings. */
 export default function ClusterSettings({ cluster: id }: { cluster: string }) {
   const { t } = useI18n()
   const cluster = useCluster(id)
@@ -85,6 +87,7 @@ export default function ClusterSettings({ cluster: id }: { cluster: string }) {
         }
       />
       {draft.error && <Alert color="red">{draft.error}</Alert>}
+      <PolicyChange cluster={cluster} />
       {clusterManifest && (
         <SettingsTabs
           draft={draft}
@@ -105,6 +108,7 @@ export default function ClusterSettings({ cluster: id }: { cluster: string }) {
               ),
             },
             { name: 'fencing', fields: /^Fencing /, render: renderFencing },
+            { name: 'nodes', render: () => <NodeSettings cluster={cluster} /> },
             { name: 'manifest', render: () => <ManifestPreview items={draft.items} /> },
           ]}
         />
