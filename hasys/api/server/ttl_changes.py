@@ -40,10 +40,14 @@ def add_ttl_change(
     ``detection`` could not take effect.
     """
     cluster, mode = next((obj.cluster for obj in objects if obj.HasField("cluster")), None), record.lasting_mode
-    if cluster is None or initial is None or machine.cluster() is None or not needs_agreed_ttl(mode.policy):
+    stored = machine.cluster()
+    if cluster is None or initial is None or stored is None or not needs_agreed_ttl(mode.policy):
         return mutations
     if (ttl := ttl_for_mode(cluster.spec, initial)) == mode.ttl:
         return mutations
+    is_repeated = not cluster.metadata.resource_version and timing_of(cluster.spec) == timing_of(stored.spec)
+    if is_repeated and not cluster.spec.HasField("detection"):
+        return mutations  # Under an earlier version, this manifest changed only the leases. It must stay a no-op.
     if obstacle := _find_obstacle(record, machine.cluster_level):
         if cluster.spec.HasField("detection"):
             raise Invalid([Fault(Ref("Cluster", "", cluster.metadata.name), "spec.detection", obstacle)])

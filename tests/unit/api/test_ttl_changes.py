@@ -72,6 +72,12 @@ def test_detection_that_cannot_take_effect_is_refused(record: PolicyRecord, leve
     assert apply(log, profile="wan") == record
 
 
+def test_manifest_from_before_the_upgrade_does_not_change_the_takeover_time() -> None:
+    log = log_with(PolicyRecord(ARBITER), ONLINE_SETTINGS)
+    log.must_put(pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"), spec=pb.ClusterSpec(profile="wan"))))
+    assert apply(log, profile="wan").target is None
+
+
 def test_new_policy_gets_the_ttl_in_effect_whatever_the_request_says() -> None:
     log = log_with(PolicyRecord(SAFE_MODE), ONLINE_SETTINGS)
     apply(log, profile="wan")
