@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from copy import deepcopy
 from typing import Any
 
-from hasys.config import HEALTH_PORT
+from hasys.config import HEALTH_PORT, Member, NodeConfig
+from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.setting_changes import Setting, unknown_key
 from hasys.model.telemetry_config import PROMETHEUS_PORT
+from hasys.util.files import read_text
 
 DEFAULTS: Mapping[str, str] = {
     "autoRestart": "true",
@@ -87,6 +89,24 @@ def list_settings(raw: Mapping[str, Any], *, is_witness: bool) -> list[Setting]:
         if not is_witness or applies_to_witness(key):
             settings.append(Setting(key, default if value is None else _format(value), value is None))
     return settings
+
+
+def advise_same_settings(config: NodeConfig, new: Member) -> str:
+    """Return how to give a new member the settings of this one, or "" if they are the defaults.
+
+    They are not copied, because a missing program or watchdog would keep the new machine from becoming ready.
+    """
+    settings = list_settings(read_yaml(read_text(config.path)), is_witness=not new.runs_groups)
+    words = [f"{s.key}={s.value}" for s in settings if s.value != DEFAULTS[s.key] and not s.key.endswith(".address")]
+    if not words:
+        return ""
+    return msg(
+        "node_settings.not_inherited",
+        "to give {node} the settings of {other} after it has joined, run: {command}",
+        node=new.name,
+        other=config.name,
+        command=shlex.join(["hasys", "config", "set", new.name, *words]),
+    )
 
 
 def with_values(raw: Mapping[str, Any], values: Mapping[str, str | None]) -> dict[str, Any]:

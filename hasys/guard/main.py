@@ -313,6 +313,7 @@ class GuardProcess:
             self.guard.tick()
         deps.reset_machine = emergency_reset.reset_machine if _may_reset(new) else None
         self.config = replace(self.config, log=new.log)
+        deps.log(f"reloaded {new.path}")
 
     def _log(self, line: str) -> None:
         formatted = f"guard: {escape_to_one_line(line)}"

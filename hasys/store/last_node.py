@@ -62,7 +62,7 @@ def check_objects(objects: Iterable[pb.Object], machine: ClusterStateMachine, re
         message = msg(
             "validation.needs_majority_mode",
             "this needs a majority, but the cluster is in the last-node mode because of {node}: bring every member "
-            "back, or set the cluster's spec.lastNode to Stop",
+            "back, or run 'hasys config set cluster lastNode=Stop'",
             node=record.absent,
         )
         yield Fault(fault.ref, fault.field, message)

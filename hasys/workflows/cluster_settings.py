@@ -81,7 +81,7 @@ def plan_change(stored: pb.Cluster, status: api.StatusResponse, values: Mapping[
     if is_retimed:
         changes.append(SettingChange(_TIME_KEY, format_seconds(before), format_seconds(after)))
     takes_steps = needs_agreed_ttl(policy) and (is_retimed or bool(status.cluster.policy_change))
-    effects = _describe_short_watchdogs(status, after) if is_retimed else []
+    effects = describe_short_watchdogs(status, after) if is_retimed else []
     if takes_steps:
         effects.append(
             msg(
@@ -100,7 +100,8 @@ def plan_change(stored: pb.Cluster, status: api.StatusResponse, values: Mapping[
     return ClusterChange(cluster, changes, effects, takes_steps)
 
 
-def _describe_short_watchdogs(status: api.StatusResponse, detection: float) -> list[str]:
+def describe_short_watchdogs(status: api.StatusResponse, detection: float) -> list[str]:
+    """Return a warning for each armed watchdog that tolerates less than the detection time."""
     return [
         msg(
             "cluster_settings.short_watchdog",

@@ -208,6 +208,8 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     yield from check_policy_change(config)
     yield from check_short_lease(config)
     yield from check_configured_router(config)
+    if not config.auto_restart:
+        yield host_checks.warn_about_auto_restart(config.name)
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)
         yield from host_checks.check_guard_priority(config)

@@ -28,6 +28,7 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.config import SAFE, Member, NodeConfig, endpoint
+from hasys.config.editable_keys import advise_same_settings
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -534,6 +535,9 @@ def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> P
     if _is_awaited(new):
         with lock_directory(new.out):
             remove_member_dir(new.out, new.member.name)
+    for config in load_local_members(current_cluster_dir().glob("*/node.yaml"))[:1]:
+        if advice := advise_same_settings(config, new.member):
+            warn(advice)
     return create_member_dir(new, membership, current_cluster_dir(), load_context(context_path()).cluster)
 
 

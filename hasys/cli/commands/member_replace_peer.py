@@ -13,6 +13,7 @@ from hasys.cli import cluster_connection
 from hasys.cli.commands.diff_fix import confirm_plan
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
+from hasys.config.editable_keys import advise_same_settings
 from hasys.config.replacement_request import REQUEST_FILE
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
@@ -44,6 +45,8 @@ def replace_peer(
                 _check_loss(plan := peer_replacement.plan_replacement(config, new), accept_loss=accept_loss)
             peer_replacement.execute_replacement(plan)
             echo(msg("peer_replacement.revoked", "revoked the keys of the previous {node}", node=old))
+            if advice := advise_same_settings(config, new.member):
+                echo(advice)
             print_instructions()
         grpc_event_loop.run(_finish(old, timeout, confirmed=confirmed))
         (config.data_dir / REQUEST_FILE).unlink(missing_ok=True)

@@ -21,8 +21,8 @@ _NAMES_BY_REASON = {
         vrrp_skip_check_adv_addr vrrp_mcast_group4 vrrp_mcast_group6 vrrp_iptables vrrp_ipsets""",
     msg(
         "keepalived.advert_interval",
-        "failure detection is set for the whole cluster with 'hasys init --heartbeat-interval' and "
-        "--heartbeat-misses (VRRP uses 3 misses)",
+        "failure detection is set for the whole cluster, as in 'hasys config set cluster detection.interval=1s "
+        "detection.misses=3' (VRRP uses 3 misses)",
     ): "advert_int",
     msg("keepalived.authentication", "members authenticate each other with certificates"): "authentication auth_hmac",
     msg(
@@ -50,7 +50,8 @@ _NAMES_BY_REASON = {
         smtp_alert smtp_alert_vrrp smtp_alert_checker notification_email notification_email_from smtp_server
         smtp_helo_name smtp_connect_timeout no_email_faults notify_priority_changes""",
     msg(
-        "keepalived.notify_stop", "when the group stops, the script for BACKUP runs; see also commonStop in node.yaml"
+        "keepalived.notify_stop",
+        "when the group stops, the script for BACKUP runs; see also the node setting commonStop",
     ): "notify_stop notify_deleted",
     msg(
         "keepalived.notify_fifo", "hasys writes to no FIFO; use a 'notify' script"
@@ -96,8 +97,12 @@ _NAMES_BY_REASON = {
     msg(
         "keepalived.group_tracking", "a failed monitor moves the whole group"
     ): "sync_group_tracking_weight global_tracking",
-    msg("keepalived.startup_script", "set commonStart in node.yaml instead"): "startup_script startup_script_timeout",
-    msg("keepalived.shutdown_script", "set commonStop in node.yaml instead"): "shutdown_script shutdown_script_timeout",
+    msg(
+        "keepalived.startup_script", "use 'hasys config set NODE commonStart.command=PROGRAM'"
+    ): "startup_script startup_script_timeout",
+    msg(
+        "keepalived.shutdown_script", "use 'hasys config set NODE commonStop.command=PROGRAM'"
+    ): "shutdown_script shutdown_script_timeout",
     msg("keepalived.global_settings", "settings of keepalived itself"): "global_defs",
 }
 _REASON_BY_NAME = {name: reason for reason, names in _NAMES_BY_REASON.items() for name in names.split()}

@@ -21,10 +21,13 @@ _REASONS_BY_KEYS = {
     "restapi ctl": msg(
         "import_patroni.rest_api", "only the health checks of the REST API remain; hasys has its own API"
     ),
-    "log": msg("import_patroni.log", "the log of hasys is configured in node.yaml"),
-    "watchdog": msg("import_patroni.watchdog", "configure the watchdog in node.yaml; see 'hasys help tested'"),
+    "log": msg("import_patroni.log", "hasys has its own log settings; see 'hasys config show cluster log'"),
+    "watchdog": msg(
+        "import_patroni.watchdog", "run 'hasys config set cluster watchdog.mode=auto'; see 'hasys help platforms'"
+    ),
     "ttl loop_wait retry_timeout": msg(
-        "import_patroni.timing", "failure detection is set for the whole cluster, in spec.profile of the Cluster"
+        "import_patroni.timing",
+        "failure detection is set for the whole cluster, as in 'hasys config set cluster profile=wan'",
     ),
     "failsafe_mode": msg("import_patroni.failsafe", "without a quorum, hasys stops the primary"),
     "primary_start_timeout master_start_timeout": msg(

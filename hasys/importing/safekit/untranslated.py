@@ -40,7 +40,7 @@ _REASON_BY_ATTRIBUTE = {
         "import_safekit.loop_interval", "hasys resets the count of restarts when the service has been healthy a while"
     ),
     "automatic_reboot": msg(
-        "import_safekit.reboot", "set spec.failover.rebootFailedNode, and the reboot command in node.yaml"
+        "import_safekit.reboot", "set spec.failover.rebootFailedNode, and run 'hasys config set cluster reboot=true'"
     ),
     "async": msg("import_safekit.async", "hasys writes through to every replica; see spec.writeMode"),
     "syncdelta": _LOSS,

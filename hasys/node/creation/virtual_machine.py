@@ -41,9 +41,8 @@ def recommend_detection(plan: ClusterPlan) -> str:
     return msg(
         "cli_init.virtual_machine",
         "note: this is a virtual machine ({name}). A snapshot or a live migration that pauses the Active for more "
-        "than {duration} causes a failover. To tolerate {tolerated}, at the cost of slower failovers, use "
-        "--heartbeat-interval {interval} --heartbeat-misses {misses}; 'hasys help networks' shows how to "
-        "change an existing cluster",
+        "than {duration} causes a failover. To tolerate {tolerated}, at the cost of slower failovers, run this once "
+        "all members have joined: 'hasys config set cluster detection.interval={interval} detection.misses={misses}'",
         name=name,
         duration=format_seconds(round(seconds, 1)),
         tolerated=format_seconds(RECOMMENDED.seconds),

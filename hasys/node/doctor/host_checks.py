@@ -135,7 +135,10 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
         if not exists:
             return Finding(GOOD, "watchdog", "off", "")
         detail = msg("doctor.watchdog_off_but_present", "off; this machine has {identity}", identity=identity)
-        fix = msg("doctor.enable_watchdog", "set 'watchdog: auto' in node.yaml to reset the node if its guard hangs")
+        fix = msg(
+            "doctor.enable_watchdog",
+            "to reset a node whose guard hangs, run 'hasys config set cluster watchdog.mode=auto'",
+        )
         return Finding(WARN, "watchdog", detail, fix)
     if not exists:
         required = settings.mode == "required"
@@ -150,11 +153,11 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
                     driver=settings.driver,
                 ),
             )
-        example = f"watchdog: {{mode: {settings.mode}, driver: softdog}}"
+        example = "hasys config set NODE watchdog.driver=softdog"
         fix = msg(
             "doctor.set_watchdog_driver",
             "specify the driver for the guard to load (a module name: iTCO_wdt, sp5100_tco, i6300esb or "
-            "softdog), as in '{example}'; or set 'watchdog: off'",
+            "softdog), as in '{example}'; or set watchdog.mode=off",
             example=example,
         )
         return Finding(
@@ -489,6 +492,12 @@ def check_fuse(*, needed: bool) -> Finding:
     )
 
 
+def warn_about_auto_restart(node: str) -> Finding:
+    detail = msg("doctor.no_auto_restart", "a process of hasys that crashes or is fenced stays down")
+    fix = msg("doctor.enable_auto_restart", "run 'hasys config set {node} autoRestart=true'", node=node)
+    return Finding(WARN, "autoRestart", detail, fix)
+
+
 def check_node_addresses_present(config: NodeConfig) -> Finding:
     """Check that this machine has all addresses that node.yaml lists for it."""
     local = filter_local_addresses(config.me.addresses)
@@ -586,7 +595,8 @@ def check_arbiter_disk(slot: ArbiterSlot, lock_lifetime: float) -> Finding:
     except (OSError, Refused) as e:
         fix = msg(
             "doctor.configure_arbiter",
-            "configure the same disk on both nodes (node.yaml: arbiter); a new one must contain 128 KiB of zeros",
+            "configure the same disk on both nodes with 'hasys cluster policy set arbiter --arbiter PATH'; "
+            "a new one must contain 128 KiB of zeros",
         )
         return Finding(BAD, check, str(e), fix)
     latency = time.monotonic() - started

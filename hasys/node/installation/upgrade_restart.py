@@ -410,11 +410,11 @@ class RestartPreconditions:
         if (load_time := self._measure_start()) > _MAX_START_FRACTION * ttl:
             return msg(
                 "renew.guard_start_too_slow",
-                "the guard needs {seconds:.2f} s to start, too long for the lease of {ttl:g} s (apply a "
-                "Cluster with '{setting}', or run 'systemctl restart {unit}', which moves the groups first)",
+                "the guard needs {seconds:.2f} s to start, too long for the lease of {ttl:g} s (run 'hasys config "
+                "set cluster {setting}', or 'systemctl restart {unit}', which moves the groups first)",
                 seconds=load_time,
                 ttl=ttl,
-                setting=f"timing: {{ttl: {math.ceil(2 * load_time / _MAX_START_FRACTION)}s}}",
+                setting=f"timing.ttl={math.ceil(2 * load_time / _MAX_START_FRACTION)}s",
                 unit=unit,
             )
         return ""

@@ -6,13 +6,12 @@ import json
 import time
 
 import pytest
-import yaml
 
-from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest
+from hasys.lab.cluster import address_manifest, group_manifest
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, VIP, pause
 from tests.support.lab.instrumented import Cluster, Lab
-from tests.support.messages import english, has_message
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, proves("A17")]
 
@@ -77,23 +76,10 @@ def test_changing_the_setting_does_not_interrupt_the_service(lab: Lab) -> None:
     assert probe.outage(began).felt < 0.5
 
 
-def test_takeover_on_two_nodes_follows_the_setting_of_init_until_node_yaml_changes(lab: Lab) -> None:
+def test_takeover_on_two_nodes_follows_the_setting_of_init_and_a_later_change(lab: Lab) -> None:
     cluster = start_cluster(lab, "1s", 7, "alone-allowed")
     assert 6.8 < outage_after_power_loss(cluster) < 9.5
     cluster.settle(GROUP)
-    longer = {"interval": "1s", "misses": 12}
-    with pytest.raises(CommandFailed) as refused:
-        apply_spec(cluster, profile="fast", detection=longer)
-    assert has_message(refused.value.said, "detection.fixed_on_two_nodes", current="7s", ttl="1.2s")
-    apply_spec(cluster, profile="default")
-    assert cluster.status()["cluster"]["detection"]["time"] == "7s"
-    assert 6.8 < outage_after_power_loss(cluster) < 9.9
-    cluster.settle(GROUP)
-    for name in cluster.nodes:
-        lab.power_off(name)
-        file = cluster.folder / name / "node.yaml"
-        file.write_text(yaml.safe_dump({**yaml.safe_load(file.read_text()), "timing": {"ttl": "1.2s"}}))
-    cluster.settle(GROUP)
-    apply_spec(cluster, profile="fast", detection=longer)
+    cluster.hasys("config", "set", "cluster", "detection.misses=12", timeout=90)
     assert english("status_view.detection", duration="12s", detection="1s x 12") in cluster.hasys("status")
     assert 11.8 < outage_after_power_loss(cluster) < 15.5

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import json
+import signal
 import socket
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from hasys.config import NodeConfig, editable_keys
+from hasys.config import NodeConfig, editable_keys, reloading
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.config.yaml_editing import edit_yaml
 from hasys.model.errors import Refused
 from hasys.node.installation.systemd_unit_installer import render_units
 from hasys.node.settings.change import PREVIOUS_FILE, change
+from hasys.util.role_lock import RoleLock
 from tests.support.cli.fixtures import Run
 from tests.support.messages import pattern
 
@@ -115,6 +118,37 @@ def test_repeating_an_interrupted_change_activates_it(config: NodeConfig) -> Non
     assert steps[0] == (1, 5)
     assert load(config.path.with_name(PREVIOUS_FILE)).log.keep == 1
     assert not change(config, {"log.keep": "5"}, dry_run=False).changes
+
+
+@pytest.fixture
+def as_agent(config: NodeConfig) -> Iterator[None]:
+    """Make this process the node's agent, which does not handle the signal yet."""
+    lock, previous = RoleLock(config.run_dir, "agent"), signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+    lock.acquire()
+    yield
+    lock.release()
+    signal.signal(signal.SIGUSR1, previous)
+
+
+@pytest.mark.usefixtures("as_agent", "instant_waits")
+def test_process_that_the_signal_would_kill_prevents_the_change(config: NodeConfig) -> None:
+    with pytest.raises(Refused, match=pattern("node_settings.cannot_reload")):
+        change(config, {"log.keep": "5"}, dry_run=False)
+    assert load(config.path) == config
+
+
+@pytest.mark.usefixtures("as_agent")
+def test_running_process_has_adopted_the_change_when_the_command_ends(config: NodeConfig) -> None:
+    adopted: list[NodeConfig] = []
+    reloading.listen(config, "agent", adopted.append)
+    change(config, {"log.keep": "5"}, dry_run=False)
+    assert [each.log.keep for each in adopted] == [5]
+
+
+def test_new_member_is_told_only_the_settings_that_suit_it(config: NodeConfig) -> None:
+    change(config, {"commonStart": "true 1"}, dry_run=False)
+    assert editable_keys.advise_same_settings(config, config.member("n2")).endswith("n2 'commonStart.command=true 1'")
+    assert not editable_keys.advise_same_settings(config, config.member("w"))
 
 
 def test_guard_is_restarted_even_without_auto_restart(config: NodeConfig) -> None:

@@ -118,7 +118,7 @@ def test_old_version_keeps_running_when_cluster_stays_degraded(cluster_dir: Path
 def test_guard_start_time_is_compared_with_current_lease(cluster_dir: Path) -> None:
     cluster = Simulation(_status())
     cluster.guard_start_seconds, cluster.lease_seconds = 0.25, 0.5
-    with pytest.raises(TimedOut, match=pattern("renew.guard_start_too_slow", ttl="0.5", setting="timing: {ttl: 2s}")):
+    with pytest.raises(TimedOut, match=pattern("renew.guard_start_too_slow", ttl="0.5", setting="timing.ttl=2s")):
         cluster.preconditions(cluster_dir).wait("guard")
     cluster.guard_start_seconds, cluster.lease_seconds = 0.5, 2.0
     cluster.preconditions(cluster_dir).wait("guard")

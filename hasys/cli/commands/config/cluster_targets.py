@@ -10,6 +10,7 @@ from hasys.api.client import Client
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.node_steps import settings_steps
 from hasys.api.schema.node_steps.settings_steps import SettingsReport
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_path
 from hasys.cli.commands.config.dialog import ChangeOptions
@@ -165,7 +166,7 @@ def change(target: str, values: Values, options: ChangeOptions) -> None:
     changes = [*(plan.changes if plan else ()), *_merge(planned, is_cluster=is_cluster)]
     new_values = {each.key: each.new for changed in planned.values() for each in changed}
     effects = [*(plan.effects if plan else ()), *_describe_effects(new_values)]
-    is_risky = bool(plan and plan.takes_steps) or new_values.get("autoRestart") == "false"
+    is_risky = bool(plan and plan.effects) or new_values.get("autoRestart") == "false"
     is_confirmed = (changes or not skipped) and options.confirm(target, changes, effects, disruptive=is_risky)
     if is_confirmed:
         if plan is not None and plan.changes:
@@ -177,7 +178,14 @@ def change(target: str, values: Values, options: ChangeOptions) -> None:
     if skipped:
         raise Refused(join_texts("\n", skipped))
     if is_confirmed:
-        options.done(target)
+        has_watchdog = members.status.cluster.quorum and "watchdog" in map(editable_keys.section_of, new_values)
+        options.done(target, run_with_client(_check_watchdogs) if has_watchdog else ())
+
+
+async def _check_watchdogs(client: Client) -> list[str]:
+    """Only the status has the timeout that a driver has granted."""
+    status = await client.status()
+    return cluster_settings.describe_short_watchdogs(status, seconds(status.cluster.detection_time))
 
 
 def _check_keys_of_member(name: str, role: str, shared: Values, local: Values) -> None:
