@@ -16,3 +16,14 @@ def test_page_of_a_node_shows_its_certificate_and_its_log(page: Page) -> None:
     click(page, "en", "servers.log")
     wait_for(page, "en", page.locator("[data-task-state=Succeeded]"))
     expect(page.get_by_role("log").first).to_contain_text("hasys.store")
+
+
+@pytest.mark.deep
+def test_command_runs_on_the_node_as_the_chosen_user(page: Page) -> None:
+    open_nodes(page, "en", "n2")
+    click(page, "en", "servers.run")
+    page.get_by_label("Shell command").fill('echo "$(id -un)@$(hostname)"')
+    page.get_by_label("Run as user").fill("nobody")
+    page.keyboard.press("Enter")
+    wait_for(page, "en", page.locator("[data-task-state=Succeeded]"))
+    expect(page.get_by_role("log").first).to_contain_text("nobody@n2")

@@ -12,6 +12,7 @@ import { clusterPath } from '../../state/url'
 import { useAdminServer, useNodeDetails } from './hooks'
 import { Bullets, Failure } from './parts'
 import { joinPath, replaceNodePath } from './paths'
+import { RunProgram } from './RunProgram'
 
 const LOG_LINES = '1000'
 
@@ -72,6 +73,9 @@ export default function NodeAdministration({ cluster, node }: { cluster: Cluster
                 {job.title}
               </Button>
             ))}
+          {server && isNodeRunning(node) && node.role !== 'Witness' && (
+            <RunProgram cluster={cluster.id} server={server} node={name} />
+          )}
           {!isNodeRunning(node) && (
             <Button component={Link} href={joinPath(cluster.id, name)} variant="default">
               {t('servers.joinCommand')}
