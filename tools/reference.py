@@ -145,10 +145,13 @@ def render_access() -> str:
         "|---|---|",
     ]
     lines += [
-        f"| {kind} | {', '.join(f'`{field}`' for field in sorted(fields))} |"
-        for kind, fields in EDITABLE_FIELDS.items()
+        f"| {kind} | {', '.join(sorted(map(_format_spec_field, fields)))} |" for kind, fields in EDITABLE_FIELDS.items()
     ]
     return "\n".join(lines) + "\n"
+
+
+def _format_spec_field(field: str) -> str:
+    return f"`{standard_path(f'spec.{field}').removeprefix('spec.')}`"
 
 
 def render_metrics() -> str:

@@ -1067,7 +1067,7 @@ class ReplicationMonitor(_message.Message):
     out_of_sync: _builtins.int
     """The maximum number of bytes that may be out of sync."""
     disconnected_allowed: _builtins.bool
-    """A lost connection does not fail the check. Use it for a precondition (failover.gates), which is evaluated when the other node is gone."""
+    """A lost connection does not fail the check. Use it for a precondition (failover.preconditions), which is evaluated when the other node is gone."""
     def __init__(
         self,
         *,

@@ -14,6 +14,7 @@ from hasys.model import business_groups
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.event_catalog import Severity
+from hasys.model.terms import api_reason
 from hasys.model.weekly_hours import DAYS_PER_WEEK, WeeklyHours, check_time_zone, parse_time_of_day
 
 
@@ -45,7 +46,7 @@ def _has_label(incident: pb.Incident, key: str, value: str = "") -> bool:
 
 def _has_wanted_event(rule: pb.Rule, incident: pb.Incident) -> bool:
     """Return whether the incident would also be sent without the ignored events and the events that resolve them."""
-    ignored = set(rule.ignored_reasons)
+    ignored = set(map(api_reason, rule.ignored_reasons))
     ignored_here = ignored.intersection(event.reason for event in incident.events)
     is_all_clear = worst_event_severity(incident) == Severity.NORMAL
     for event in incident.events:

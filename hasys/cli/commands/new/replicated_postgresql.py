@@ -11,6 +11,7 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import echo, translate
+from hasys.cli.renamed_options import RenamedChoice
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -27,8 +28,6 @@ from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
 from hasys.workflows.protection.node_selection import select_replica_nodes
 from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address, resolve_addresses
-
-ALONE_CHOICES = ("GoOn", "Wait")
 
 
 def prepare(
@@ -54,7 +53,7 @@ def prepare(
                 address=read_ip.ip,
             )
         )
-    alone = alone or (_prompt_no_standby_policy() if sys.stdin.isatty() and address is None else ALONE_CHOICES[0])
+    alone = alone or (_prompt_no_standby_policy() if sys.stdin.isatty() and address is None else "GoOn")
     nodes = run_with_client(lambda client: select_replica_nodes(client, local_node))
     addresses = run_with_client(lambda client: resolve_addresses(client, nodes, virtual_ip, site_addresses))
     run_with_client(lambda client: check_standbys(client, nodes, name, installation.version, installation.config))
@@ -130,15 +129,15 @@ def _prompt_no_standby_policy() -> str:
     echo(
         msg(
             "cli_new.alone_policy_help",
-            "When only one replica is left, GoOn acknowledges commits without a standby, and Wait blocks them "
+            "When only one replica is left, 'continue' acknowledges commits without a standby, and 'wait' blocks them "
             "until a second replica is available.",
         )
     )
     return str(
         click.prompt(
             translate(msg("cli_new.ask_alone_policy", "When only one replica is left")),
-            type=click.Choice(ALONE_CHOICES),
-            default=ALONE_CHOICES[0],
+            type=RenamedChoice({"continue": "GoOn", "wait": "Wait"}),
+            default="continue",
         )
     )
 
