@@ -270,7 +270,7 @@ def _translate_precondition(
         msg(
             "import_v5.condition_runs_periodically",
             "{command} runs every {interval} on each node that does not run the group, not at failover time; "
-            "it must exit with status 0 to allow the group on that node",
+            "it must change nothing, and exit with status 0 to allow the group on that node",
             command=shlex.join(command),
             interval=interval,
         )
