@@ -12,6 +12,8 @@ from hasys.model.placement_records import Phase, ResourceState
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 
+_HELD_PHASES = (Phase.RUNNING, Phase.DEGRADED, Phase.FAILED, Phase.BLOCKED)
+
 
 def find_running(group: Group, view: ClusterView) -> Operation | None:
     """Return the restart that the group's node is carrying out, or None."""
@@ -25,8 +27,8 @@ def find_running(group: Group, view: ClusterView) -> Operation | None:
 def begin(builder: DecisionBuilder, op: Operation) -> str:
     """Let the agent begin, or return the reason why the restart is refused."""
     group = builder.groups[op.group]
-    is_serving = group.phase in (Phase.RUNNING, Phase.DEGRADED) and not builder.has_new_epoch(op.group)
-    if not is_serving or op.executor != group.assignment.node or not _is_available(builder, op.executor):
+    is_held = group.phase in _HELD_PHASES and not builder.has_new_epoch(op.group)
+    if not is_held or op.executor != group.assignment.node or not _is_available(builder, op.executor):
         return msg(
             "restart.not_serving",
             "{group} is starting or moving, or its node does not respond; see 'hasys status {group}'",
@@ -52,6 +54,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     deadline = builder.stall_start_time(op.since, group) + group.stop_timeout + START_TIMEOUT_SECONDS
     if op.outcome and (is_settled or not op.succeeded):
         builder.finish_operation(op, op.succeeded, op.outcome, op.record.epoch)
+    elif group.phase in (Phase.FAILED, Phase.BLOCKED) and not _is_available(builder, op.executor):
+        builder.finish_operation(op, False, group.record.reason, op.record.epoch)
     elif builder.check_deadline_or_schedule(deadline):
         message = msg("restart.overdue", "{group} is still restarting; see 'hasys status {group}'", group=op.group)
         builder.finish_operation(op, False, message, op.record.epoch)

@@ -106,7 +106,7 @@ def _track_restart(builder: DecisionBuilder, op: Operation) -> None:
     group = builder.groups.get(op.group)
     if group is None or group.farm:
         rolling_restart.check_progress(builder, op)
-    elif op.executor and group.assignment.epoch == op.record.epoch and not _has_failed(group):
+    elif op.executor and group.assignment.epoch == op.record.epoch:
         in_place_restart.check_progress(builder, op)
     else:
         _track_group_operation(builder, op)

@@ -179,14 +179,20 @@ def resolve_restart(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachi
         feature = msg("feature.restart_in_place", "the restart of a group that is not a farm")
         message = cluster_level.upgrade_required_message(feature, cluster_level.ONLINE_SETTINGS)
         raise Invalid([Fault(ref, "spec.type", message)])
-    if group.status.phase in (Phase.RUNNING, Phase.DEGRADED):
-        try:
-            plan_restart(
-                spec.group, filter(None, map(unwrap_resource, machine.members_of(spec.group).values())), spec.step
-            )
-        except Refused as error:
+    assignment, is_serving = group.status.assignment, group.status.phase in (Phase.RUNNING, Phase.DEGRADED)
+    resources = list(filter(None, map(unwrap_resource, machine.members_of(spec.group).values())))
+    try:
+        plan = plan_restart(spec.group, resources, spec.step)
+    except Refused as error:
+        if is_serving:
             raise Invalid([Fault(ref, "spec.step", str(error))]) from None
-        spec.by = group.status.assignment.node
+        return
+    # Otherwise the leader retries a failed group, which would spare a program that runs but hangs.
+    states = {
+        (item.metadata.name in plan, item.status.state) for item in resources if item.status.epoch == assignment.epoch
+    }
+    if is_serving or ((True, "Running") in states and (False, "Failed") not in states):
+        spec.by = assignment.node
 
 
 def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:
