@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import anyio
 
-from hasys.api.schema.kinds import Ref, Resource
+from hasys.api.schema.kinds import Ref, Resource, resource_kind
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import Phase, boot_hash
@@ -27,6 +27,7 @@ class GroupReporter:
     def __init__(self, group: str, context: NodeContext) -> None:
         self._group = group
         self._context = context
+        self._reported_uids: dict[str, str] = {}
         self._fenced_epoch = 0
         """The latest epoch for which a ``Fenced`` event was recorded."""
         self._served: tuple[int, set[str]] = 0, set()
@@ -63,6 +64,8 @@ class GroupReporter:
                 continue
             if self._is_verifying_adoption(resource, runner, epoch):
                 continue  # A report would show a running resource as Stopped, and the group as Degraded.
+            if self._is_probing_new_address(resource, runner, epoch):
+                continue  # The group serves as before, so a report would cause a false warning.
             condition = runner.driver.condition
             self._record_transition(runner, epoch)
             if runner.progress is StepState.WAITING and not runner.stopping:
@@ -72,6 +75,12 @@ class GroupReporter:
                     condition, message=msg("agent.waiting_for_permit", "waiting for the guard's permit"), probing=False
                 )
             self._report_resource(resource, condition, epoch, generation=runner.resource.metadata.generation)
+
+    def _is_probing_new_address(self, resource: Resource, runner: ResourceRunner, epoch: int) -> bool:
+        """Return whether an address that was added to the serving group is starting without an obstacle."""
+        is_new = self._served[0] == epoch and not resource.status.state and resource_kind(resource).has_filtered_address
+        is_starting = runner.progress is StepState.BUSY and not runner.stopping
+        return is_new and is_starting and not runner.driver.condition.message
 
     def _is_verifying_adoption(self, resource: Resource, runner: ResourceRunner, epoch: int) -> bool:
         """Return whether an earlier agent reported this resource, and the new driver has not set a state yet."""
@@ -191,6 +200,10 @@ class GroupReporter:
         self, resource: Resource, condition: ResourceCondition, epoch: int, *, generation: int = 0, gone: bool = False
     ) -> None:
         """Report the status of a stored resource. The observed generation defaults to the resource's current one."""
+        name, uid = resource.metadata.name, resource.metadata.uid
+        if self._reported_uids.get(name, uid) != uid:  # A new object has no status, whatever its namesake last had.
+            self._context.reporter.force_resend(ref_of(resource))
+        self._reported_uids[name] = uid
         degraded = condition.degraded and condition.state is State.RUNNING
         progress = condition.progress if self._context.cache.level >= cluster_level.LARGE_DATA else 0
         status = pb.ResourceStatus(

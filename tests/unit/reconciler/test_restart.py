@@ -98,6 +98,18 @@ async def test_failed_start_is_reported_and_the_next_restart_repairs_it(tmp_path
         assert agent.running == ALL
 
 
+async def test_new_address_under_a_freed_name_is_reported_once_it_runs(tmp_path: Path) -> None:
+    async with serving(tmp_path) as agent:
+        former, new = vip(after=["db"]), vip(after=["db"])
+        former.metadata.name, former.metadata.uid = "former", "renamed"
+        new.metadata.uid, new.spec.address = "new", "192.0.2.77/24"
+        agent.store.reports.clear()
+        agent.put(former, new)
+        await anyio.sleep(5)
+        assert len(agent.assigned_addresses) == 2
+        assert agent.store.reported_states(new.metadata.name) == ["Running"]
+
+
 def test_plan_spares_what_a_disk_needs_and_hides_a_share_until_it_is_back() -> None:
     resources: list[Resource] = [
         pb.CommandStep(metadata={"name": "decrypt"}, spec={"undo": {"command": ["close"]}}),
