@@ -300,10 +300,11 @@ class ResourcesService:
                 conditions.append(mutation)
         if mutations:
             mutations += conditions
-        mutations.sort(key=lambda entry: not entry.put_spec.HasField("group"))  # groups before their members
         # The node that has the group replaces the old object with the new one, so the deletion needs no confirmation.
         superseded = find_replaced(objects, self._machine, pruned)
         mutations[:0] = [store_pb2.Mutation(delete=ref.key(), purge=True) for ref in superseded]
+        # Groups come first, because a member needs its group, and any change of a member raises the group's version.
+        mutations.sort(key=lambda entry: not entry.put_spec.HasField("group"))
         mutations += [store_pb2.Mutation(delete=ref.key()) for ref in pruned if ref not in superseded]
         for ref in pruned:
             response.results.add(key=ref.key(), action="pruned")
