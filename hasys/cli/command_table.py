@@ -14,6 +14,7 @@ _OPERATE = msg("help_section.operate", "Operate")
 _CONFIGURE = msg("help_section.configure", "Configure")
 _MANAGE = msg("help_section.manage", "Manage")
 _COMMANDS = msg("help_section.commands", "Commands")
+_SETTINGS = msg("help_section.settings", "Settings")
 _OBJECTS = msg("help_section.objects", "Objects and manifests")
 _MEMBERS = msg("help_section.members", "Members of the cluster")
 _LOCAL = msg("help_section.local", "This machine")
@@ -47,6 +48,17 @@ DOCTOR_COMMANDS = {
     ),
 }
 CONFIG_COMMANDS = {
+    "show": _command(
+        "config.settings:show",
+        _SETTINGS,
+        msg("help_summary.config_show", "Show the settings of a group, a node or the cluster."),
+    ),
+    "set": _command(
+        "config.settings:set_", _SETTINGS, msg("help_summary.config_set", "Change a setting, such as the virtual IP.")
+    ),
+    "unset": _command(
+        "config.settings:unset", _SETTINGS, msg("help_summary.config_unset", "Return a setting to its default.")
+    ),
     "get": _command("get:get", _OBJECTS, msg("help_summary.get", "List objects, or print one.")),
     "edit": _command("edit:edit", _OBJECTS, msg("help_summary.edit", "Change an object in a text editor.")),
     "delete": _command("apply:delete", _OBJECTS, msg("help_summary.delete", "Delete objects.")),

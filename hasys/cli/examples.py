@@ -48,6 +48,14 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys new directory /usr/local/app --exclude '*.pid' --file /etc/app.conf",
     ],
     "apply": ["hasys apply -f web.yaml --dry-run", "hasys apply -f web.yaml --wait"],
+    "config show": ["hasys config show crm", "hasys config show crm failover", "hasys config show n1"],
+    "config set": [
+        "hasys config set crm address=192.0.2.50",
+        "hasys config set crm failover.mode=Manual",
+        "hasys config set monitor/crm-answers interval=5s",
+        "hasys config set cluster profile=wan",
+    ],
+    "config unset": ["hasys config unset crm failover.mode"],
     "config edit": ["hasys config edit group web", "hasys config edit app/web-app"],
     "config delete": ["hasys config delete group web --dry-run", "hasys config delete monitor page -g web"],
     "config import keepalived": [
@@ -107,7 +115,7 @@ EXAMPLES: dict[str, list[str]] = {
     "manager notifier test": ["hasys manager notifier test"],
     "stop": ["hasys stop web --reason 'power maintenance'"],
     "start": ["hasys start web", "hasys start web --to n1"],
-    "restart": ["hasys restart www"],
+    "restart": ["hasys restart crm", "hasys restart crm nginx"],
     "maintenance on": [
         "hasys maintenance on web --reason 'new release'",
         "hasys maintenance on node/n1",

@@ -104,6 +104,8 @@ SCENARIOS = {
     "member include: new site": Scenario("member include dr db --yes", (SERVICE,)),
     "member remove": Scenario("member remove n2 --update-groups", (SERVICE,)),
     "member replace": Scenario("member replace n1 n3 --address 192.0.2.3 --ca . --out .", (SERVICE,)),
+    "config set": Scenario("config set db address=192.0.2.101", (f"{INSTALL} --set config=local",)),
+    "config unset": Scenario("config unset db config", (f"{INSTALL} --set config=local",)),
     "site move": Scenario("site move busan --stop-time 5s --yes", (TWO_SITES,)),
     "site yield": Scenario("site yield --timeout 5s --yes", (TWO_SITES,)),
     "volume create": Scenario(CREATE_VOLUME, (SERVICE,)),
@@ -111,6 +113,7 @@ SCENARIOS = {
 }
 WITHOUT_SCENARIO = {
     "changes nothing in the cluster": """
+        config show,
         backup, cert show, check, completion, data backups, demo, describe, directory status, docs, doctor, events, get,
         help, history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
         maintenance status, manager list, manager notifier list, manager notifier test, manager snapshot, member here,

@@ -30,7 +30,7 @@ from hasys.model.log_format import escape_to_one_line
 from hasys.model.terms import standard_path, standard_term
 from hasys.v1 import objects_pb2 as pb
 
-__all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "to_json", "to_yaml"]
+__all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "parse_field", "to_json", "to_yaml"]
 
 MAX_FAULTS = 100
 """The number of faults after which parsing stops."""
@@ -151,6 +151,21 @@ def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Man
             )
         )
     return manifests
+
+
+def parse_field(message: Message, field_info: field_rules.FieldInfo, text: str, path: str) -> None:
+    """Set one field to a value in YAML syntax. A text needs no quotes. Raise ``Refused`` with ``path`` on errors."""
+    parser = _Parser("", names_only=False)
+    is_text = field_info.descriptor.type == FieldDescriptor.TYPE_STRING and not field_info.repeated
+    try:
+        values = [Scalar(line=1, text=text, plain=False)] if is_text else list(yaml_tree.parse(text))
+    except YamlSyntaxError as e:
+        raise Refused(concat(path, ": ", e.message)) from None
+    parser._parse_field(
+        message, field_info, values[0] if len(values) == 1 else Scalar(line=1, text=text, plain=False), path
+    )
+    if parser.faults:
+        raise Refused(join_texts("\n", (concat(fault.field, ": ", fault.message) for fault in parser.faults)))
 
 
 class _Parser:

@@ -184,6 +184,13 @@ class _Validator:
                 msg("validation.rename_hint", ", or rename the new object and apply with --prune") if ref.group else ""
             )
             for field, error in field_rules.check_immutable_fields(spec_of(unwrap(old)), spec_of(message), "spec"):
+                member = unwrap_resource(obj)
+                if member is not None and resource_kind(member).has_filtered_address:
+                    error = msg(
+                        "validation.address_needs_command",
+                        "cannot be changed in a manifest: run 'hasys config set {ref} address=ADDRESS' first",
+                        ref=ref,
+                    )
                 yield Fault(ref, field, error + hint)
         if isinstance(message, pb.Group):
             yield from self._check_group(ref, message)

@@ -20,6 +20,7 @@ from hasys.modules.site_addresses import add_site_addresses
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import preflight, rollback, upgrade
+from hasys.workflows.installation.overrides import keep_overrides
 from hasys.workflows.installation.rollback import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
 from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.manifests.apply import apply_manifests
@@ -189,6 +190,7 @@ async def plan_install(
     if stored is None:
         return InstallPlan(definition, nodes, values, text, addresses, volume, steps, False, warnings)
     merged = upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored)
+    warnings += keep_overrides(merged.objects, stored.group, stored.members)
     await upgrade.check_changed_monitors(cluster, merged.objects, stored)
     text = "---\n".join(to_yaml(obj, status=False) for obj in merged.objects)
     directories = upgrade.directory_paths([*merged.objects, *merged.kept])

@@ -207,7 +207,7 @@ async def check_changed_monitors(cluster: Client, objects: Iterable[pb.Object], 
             raise Refused(
                 msg(
                     "module_install.monitor_would_fail",
-                    "{node}: monitor {name} would fail after the upgrade: {error}; correct the service or the "
+                    "{node}: monitor {name} would fail after the change: {error}; correct the service or the "
                     "parameters, and run this command again; nothing was changed",
                     node=stored.active,
                     name=ref.name,

@@ -53,6 +53,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/protection/manager_protection.py",
         # A restore adapts the addresses to new servers, and does not delay their start.
         "node/bare_restore/adaptation.py", "reconciler/restores/gate.py",
+        # 'hasys config set' replaces an address.
+        "workflows/group_settings/address",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.

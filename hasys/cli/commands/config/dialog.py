@@ -13,6 +13,14 @@ from hasys.cli.output_translation import translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.setting_changes import SettingChange
 
+MAX_SHOWN_CHARS = 100
+
+
+def abridge(value: str) -> str:
+    """Fit a value, which can be a whole script or file, on one line. The end of a command holds its arguments."""
+    line, half = " ".join(value.split()), MAX_SHOWN_CHARS // 2
+    return line if len(line) <= MAX_SHOWN_CHARS else f"{line[:half]} ... {line[-half:]}"
+
 
 @dataclass(slots=True)
 class ChangeOptions:
@@ -43,7 +51,7 @@ class ChangeOptions:
         if self.output == "text":
             absent = translate(msg("config.not_set", "(not set)"))
             for change in changes:
-                click.echo(f"{change.key}: {change.old or absent} -> {change.new or absent}")
+                click.echo(f"{change.key}: {abridge(change.old) or absent} -> {abridge(change.new) or absent}")
             for effect in effects:
                 print_message(effect)
         if self.dry_run:

@@ -57,8 +57,14 @@ def print_install_summary(plan: InstallPlan, group: str, manifests: Manifests) -
 
 def print_restart_notice(plan: InstallPlan, group: str) -> None:
     """Say that an upgrade restarts the group, if it does."""
+    for notice in describe_upgrade_restart(plan, group):
+        print_message(notice)
+
+
+def describe_upgrade_restart(plan: InstallPlan, group: str) -> list[str]:
+    notices: list[str] = []
     if plan.restart_on and plan.replaces_service:
-        print_message(
+        notices.append(
             msg(
                 "cli_module.plan_replace",
                 "The resource that runs the service is replaced, so group {group} will be restarted on {node}, and "
@@ -68,7 +74,7 @@ def print_restart_notice(plan: InstallPlan, group: str) -> None:
             )
         )
     if plan.restart_on and plan.changes_directories:
-        print_message(
+        notices.append(
             msg(
                 "cli_module.plan_restart",
                 "The replicated directories change, so group {group} will be restarted on {node}, and its clients are "
@@ -78,6 +84,7 @@ def print_restart_notice(plan: InstallPlan, group: str) -> None:
                 node=plan.restart_on,
             )
         )
+    return notices
 
 
 def _subject(obj: pb.Object) -> str:

@@ -1,0 +1,50 @@
+"""The fields of a module's objects that ``hasys config set`` has changed, and that an upgrade therefore keeps."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from hasys.api.schema import field_paths
+from hasys.api.schema.kinds import Ref, copy_object, ref_of
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+
+OVERRIDES_KEY = "module.overrides"
+"""The key under which the fields are saved with the parameter values, as ``KIND/NAME:KEY``."""
+
+
+def record_override(group: pb.Group, ref: Ref, key: str, *, is_set: bool) -> None:
+    """Add a field or section to the record, or remove it."""
+    answers, entry = group.spec.module.answers, f"{ref}:{key}"
+    entries = {item for item in answers.get(OVERRIDES_KEY, "").split() if not f"{item}.".startswith(f"{entry}.")}
+    answers.pop(OVERRIDES_KEY, None)
+    if entries := entries | ({entry} if is_set else set()):
+        answers[OVERRIDES_KEY] = " ".join(sorted(entries))
+
+
+def keep_overrides(objects: Sequence[pb.Object], group: pb.Group, members: Mapping[Ref, pb.Object]) -> list[str]:
+    """Copy the recorded fields from the stored group to ``objects``. Return a note for each replaced value."""
+    record, notes = group.spec.module.answers.get(OVERRIDES_KEY, ""), []
+    for obj in objects if record else ():
+        ref = ref_of(obj)
+        if obj.HasField("group"):
+            obj.group.spec.module.answers[OVERRIDES_KEY] = record
+        if (stored := pb.Object(group=group) if obj.HasField("group") else members.get(ref)) is None:
+            continue
+        for key in (item.partition(":")[2] for item in record.split() if item.startswith(f"{ref}:")):
+            rendered = copy_object(obj)
+            with suppress(Refused):  # The key names a node that has left the group.
+                field_paths.copy_field(stored, obj, key)
+            if field_paths.list_changes(rendered, obj):
+                notes.append(
+                    msg(
+                        "config.override_kept",
+                        "{ref} keeps the {key} that you have set; for the module's value, run "
+                        "'hasys config unset {ref} {key}'",
+                        ref=ref,
+                        key=key,
+                    )
+                )
+    return notes

@@ -1,0 +1,144 @@
+"""Test ``hasys config`` for groups, and the warning of ``hasys apply``, against the real store and placement."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.render import manifest_of
+from hasys.v1 import api_pb2 as api
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
+from tests.support.messages import has_message
+
+OLD, NEW = "192.0.2.100", "192.0.2.101"
+INSTALL = f"module install mariadb --group db --node n1 --node n2 --set address={OLD}/24 --set check-address=no"
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimulatedCluster]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("hasys.cli.commands.module.parameters.detect_value", lambda *_: "")
+    monkeypatch.setattr(Process, "try_monitor", AsyncMock(return_value=api.TryMonitorResponse()))
+    with simulated_cluster() as cluster:
+        run(cluster, f"{INSTALL} --set config=local --display-name Shop --yes")
+        yield cluster
+
+
+def run(cluster: SimulatedCluster, command: str) -> str:
+    return cluster.must_run(*shlex.split(command))
+
+
+def show(cluster: SimulatedCluster, target: str) -> dict[str, str]:
+    return {
+        item["key"]: item["value"] for item in json.loads(run(cluster, f"config show {target} -o json"))["settings"]
+    }
+
+
+def apply(cluster: SimulatedCluster, kind: str, metadata: str, spec: str, options: str = "") -> str:
+    Path("m.yaml").write_text(f"apiVersion: hasys/v1\nkind: {kind}\nmetadata: {{{metadata}}}\nspec: {{{spec}}}\n")
+    return run(cluster, f"apply m.yaml {options}")
+
+
+def stored(cluster: SimulatedCluster) -> dict[Ref, str]:
+    objects = (*cluster.machine.list("Group"), *cluster.machine.members_of("db").values())
+    return {ref_of(obj): json.dumps(manifest_of(obj)) for obj in objects}
+
+
+def test_one_field_changes_and_the_others_stay(cluster: SimulatedCluster) -> None:
+    before = show(cluster, "db")
+    assert "failover.mode: Auto -> Manual" in run(cluster, "config set db failover.mode=manual --dry-run")
+    assert show(cluster, "db") == before
+    assert has_message(run(cluster, "config set db failover.mode=manual"), "config.effect_none")
+    assert show(cluster, "db") == before | {"failover.mode": "Manual"}
+    assert has_message(run(cluster, "config set db failover.mode=Manual"), "config.unchanged")
+
+
+def test_upgrade_keeps_a_changed_field_until_it_is_unset(cluster: SimulatedCluster) -> None:
+    before = stored(cluster)
+    run(cluster, "config set db failover.stopTimeout=45s")
+    run(cluster, "config set db-answers timeout=20s action=Alert restart=")
+    changed = stored(cluster)
+    assert has_message(run(cluster, "module upgrade db --yes"), "config.override_kept")
+    assert stored(cluster) == changed != before
+    run(cluster, "config unset db failover.stopTimeout")
+    run(cluster, "config unset monitor/db-answers timeout action restart")
+    assert stored(cluster) == before
+
+
+def test_answer_changes_the_objects_of_the_module(cluster: SimulatedCluster) -> None:
+    result = json.loads(run(cluster, "config set db port=3307 -o json"))
+    assert [change["key"] for change in result["changes"]] == ["port", "Monitor/db-answers script.command"]
+    assert "3307" in show(cluster, "db/db-answers")["script.command"]
+
+
+def test_address_changes_wherever_it_is_named_and_survives_an_upgrade(cluster: SimulatedCluster) -> None:
+    apply(cluster, "Monitor", "name: page, group: db", f"http: {{url: 'http://{OLD}:80/'}}")
+    apply(cluster, "Group", "name: shop", "nodes: [{name: n1}]")
+    apply(cluster, "Monitor", "name: backend, group: shop", f"tcp: {{host: {OLD}, port: 3306}}")
+    expected = {ref: text.replace(OLD, NEW) for ref, text in stored(cluster).items()}
+    run(cluster, f"config set db address={NEW}")
+    assert stored(cluster) == expected
+    assert show(cluster, "backend")["tcp.host"] == NEW
+    run(cluster, "module upgrade db --yes")
+    assert stored(cluster) == expected
+    run(cluster, f"config set vip/db-ip address={NEW}/25")
+    assert stored(cluster) == {ref: text.replace("/24", "/25") for ref, text in expected.items()}
+
+
+@pytest.mark.parametrize("choice", [OLD, NEW, "192.0.2.102"])
+def test_old_address_stays_while_a_program_is_bound_to_it(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, choice: str
+) -> None:
+    before = stored(cluster)
+    with monkeypatch.context() as patch:
+        module = "hasys.workflows.group_settings.address"
+        patch.setattr(f"{module}.find_bound_programs", AsyncMock(return_value=["mariadbd (3306/tcp)"]))
+        patch.setattr(f"{module}.find_files", AsyncMock(return_value=["/etc/my.cnf"]))
+        process = cluster.run("config", "set", "db", f"address={NEW}")
+    assert (process.exit_status, len(cluster.machine.list("VirtualIP"))) == (1, 2)
+    assert "/etc/my.cnf" in process.terminal.getvalue()
+    run(cluster, f"config set db address={choice}")
+    assert stored(cluster) == {ref: text.replace(OLD, choice) for ref, text in before.items()}
+
+
+def test_mistakes_are_explained_and_change_nothing(cluster: SimulatedCluster) -> None:
+    apply(cluster, "Group", "name: n1", "nodes: [{name: n1}]")
+    before = stored(cluster)
+    for arguments, hint in {
+        "db adress=192.0.2.5": "'address'",
+        "db stoptimeout=5s": "'failover.stopTimeout'",
+        "db prot=1": "'port'",
+        "dbb port=1": "'db'",
+        "n1 needs=db": "Group/n1, Node/n1",
+        "db failover.mode=Never": "Auto, Manual",
+        "db failover.stopTimeout=9h": "stopTimeout",
+        "db failover={": "failover",
+        "db nodes=n1,n9": "n9",
+        "db module.name=redis": "module.name",
+        "db port=many": "port",
+        "db port": "KEY=VALUE",
+        "db address=": "192.0.2.50",
+        "db address=192.0.2.1": "n1",
+        "db address=192.0.2.255": "192.0.2.255",
+        "db address=198.51.100.7": "192.0.2.0/24",
+        "db address=198.51.100.7/24": "198.51.100.0/24",
+        f"db address={NEW} port=1": "address",
+    }.items():
+        process = cluster.run("config", "set", *arguments.split())
+        assert process.exit_status in (1, 2), arguments
+        assert hint in process.terminal.getvalue()
+    assert stored(cluster) == before
+
+
+def test_apply_warns_before_it_drops_the_record_of_protect(cluster: SimulatedCluster) -> None:
+    policy = "Group", "name: db", "nodes: [{name: n1}, {name: n2}], failover: {mode: Manual}"
+    (warning,) = json.loads(apply(cluster, *policy, "--dry-run -o json"))["warnings"]
+    assert all(name in warning for name in ("displayName=Shop", "module.name=mariadb", "failover.stopTimeout="))
+    assert apply(cluster, *policy) == f"{warning}\nGroup/db configured\n"
+    assert apply(cluster, *policy) == "Group/db unchanged\n"
