@@ -5,9 +5,10 @@ from __future__ import annotations
 import difflib
 import os
 import shlex
+import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import click
 
@@ -24,11 +25,12 @@ from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
-from hasys.cli.output_translation import warn
+from hasys.cli.output_translation import translate, warn
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused, Unreached
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests, delete_objects, fetch_stored_objects
+from hasys.workflows.manifests.dropped_settings import find_dropped_settings
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings
@@ -62,6 +64,7 @@ from hasys.workflows.wait import wait_until_running
     is_flag=True,
     help="Change nothing if a node lacks a program or OCF agent that a group in the input runs.",
 )
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before dropping settings that 'hasys protect' recorded.")
 @click.option("--wait", is_flag=True, help="Wait until everything in the input is running.")
 @timeout_option("60s", "with --wait, and for another group to release an address or disk")
 @output_option("text", "json")
@@ -69,13 +72,16 @@ from hasys.workflows.wait import wait_until_running
 @multi_step(on_hangup="finish")
 def apply(
     files: Sequence[str], names: Sequence[str], dry_run: bool, offline: bool, prune: bool, base: str | None,
-    check_programs: bool, wait: bool, timeout: float, output: str,
+    check_programs: bool, yes: bool, wait: bool, timeout: float, output: str,
 ) -> None:  # fmt: skip
     """Create or update objects from manifests.
 
     Either the whole input is accepted or none of it. Prints "KIND/NAME created|configured|unchanged|pruned" for each
     object. If an address or a disk moves from one group to another, the new owner is stored after the previous node has
     released it.
+
+    Each object is replaced as a whole. If that drops settings that 'hasys protect' recorded, the command warns first,
+    and asks on a terminal. To change a single setting, use 'hasys config set'.
 
     The recommended way to protect a service is 'hasys protect'. Write and apply a manifest for a program without a
     systemd unit, or to keep the configuration in version control.
@@ -106,6 +112,11 @@ def apply(
     ):
         raise Refused(join_texts("\n", missing))
     try:
+        dropped = run_with_client(request.find_dropped_settings)
+        if output == "json":
+            request = replace(request, warnings=dropped)
+        else:
+            confirm_dropped_settings(dropped, may_ask=not (yes or dry_run or "-" in request.files))
         run_with_client(request.run_with_json_output if output == "json" else request.run_with_text_output)
     except NoClusterConfigured:
         if not dry_run or base:
@@ -116,6 +127,14 @@ def apply(
             raise
         hint = msg("cli_apply.offline_hint", "to validate the input without the cluster, use --offline")
         raise Unreached(concat(error, "; ", hint)) from None
+
+
+def confirm_dropped_settings(warnings: Sequence[str], *, may_ask: bool = True) -> None:
+    """Print the warnings. If a person is watching, raise ``Abort`` unless that person confirms."""
+    for line in warnings:
+        warn(line)
+    if warnings and may_ask and all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
+        click.confirm(translate(msg("cli_apply.confirm_drop", "Drop these settings?"), err=True), abort=True, err=True)
 
 
 def _validate_offline(manifests: Manifests, output: str) -> None:
@@ -187,6 +206,13 @@ class ApplyRequest:
     requires_agents: bool = False
     """Whether an OCF agent that is missing on only some nodes is an error."""
     files: Sequence[str] = ()
+    warnings: Sequence[str] = ()
+    """Further warnings for the JSON output."""
+
+    async def find_dropped_settings(self, cluster: ClusterClient) -> list[str]:
+        """Return the warnings about recorded settings that the manifests omit."""
+        kinds = {Ref(ref.kind, "", "") for ref in self._desired_objects() if ref.group or ref.kind == "Group"}
+        return find_dropped_settings(self.manifests.objects, await fetch_stored_objects(cluster, kinds))
 
     async def run_with_text_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests and print the result for each object as soon as it is known.
@@ -218,7 +244,7 @@ class ApplyRequest:
             async with self._tracked(cluster):
                 actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
-        warnings = [*find_warnings(self.manifests.objects), *agent_warnings]
+        warnings = [*self.warnings, *find_warnings(self.manifests.objects), *agent_warnings]
         if self.wait and not self.dry_run:  # Scripts reapply even while an operator has stopped a group.
             groups = (await cluster.list("Group")).objects
             stopped = {obj.group.metadata.name for obj in groups if obj.group.status.assignment.stopped}

@@ -15,6 +15,7 @@ from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.render import dump_yaml, manifest_of
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.apply import confirm_dropped_settings
 from hasys.cli.editor import run_editor
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.cli.name_completion import group_option
@@ -24,6 +25,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_manifests, fetch_stored_objects
+from hasys.workflows.manifests.dropped_settings import find_dropped_settings
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.warnings import find_warnings
 
@@ -45,7 +47,7 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
     the resource. If the manifest is invalid, or if another user has changed the object in the meantime, nothing is
     applied and your file is kept.
 
-    To change what a module defines, use 'hasys module upgrade GROUP --set NAME=VALUE' instead, because an upgrade of
+    To change what a module defines, use 'hasys config set' instead, because an upgrade of
     the module reverts such changes.
     """
     selection = Selection(parse_targets(what), group)
@@ -71,6 +73,7 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
                 )
         else:
             manifests = _load_edited(path, original)
+            confirm_dropped_settings(find_dropped_settings(manifests.objects, {ref_of(original): original}))
             run_with_client(lambda cluster: _apply_edited(cluster, manifests, original, timeout))
             for line in (*find_warnings(manifests.objects), *filter(None, [module_warning])):
                 warn(line)

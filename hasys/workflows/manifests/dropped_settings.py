@@ -1,0 +1,46 @@
+"""Find what ``hasys protect`` has recorded in a group, and a manifest would drop by replacing that group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from hasys.api.schema import field_paths
+from hasys.api.schema.group_backups import with_stored_settings
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.model.coded_messages import msg
+from hasys.model.service_protection import BOOT_UNITS_LABEL
+from hasys.v1 import objects_pb2 as pb
+
+_RECORDED_KEYS = (
+    "module.name", "module.answers.", field_paths.DISPLAY_NAME, "labels.hasys.", f"labels.{BOOT_UNITS_LABEL}",
+    "localPaths", "localUnits",
+)  # fmt: skip
+_STOP_TIMEOUT = "failover.stopTimeout"
+
+
+def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.Object]) -> list[str]:
+    """Return a warning for each object that omits such a setting. One that states another value needs none."""
+    warnings = []
+    for obj in objects:
+        if (old := stored.get(ref := ref_of(obj))) is None:
+            continue
+        dropped = [
+            change
+            for change in field_paths.list_changes(old, with_stored_settings(obj, old))
+            if (change.key.startswith(_RECORDED_KEYS) and not change.new)
+            or (change.key == _STOP_TIMEOUT and not obj.group.spec.failover.HasField("stop_timeout"))
+        ]
+        # An answer can be a secret.
+        names = ("module.answers" if c.key.startswith("module.answers.") else f"{c.key}={c.old}" for c in dropped)
+        if dropped:
+            warnings.append(
+                msg(
+                    "apply_workflow.drops_settings",
+                    "warning: the manifest replaces all of {ref}, and drops these settings: {names}\nTo change one "
+                    "setting and keep the others, use 'hasys config set {ref} KEY=VALUE'. After the change, "
+                    "'hasys config get {ref} --previous' prints the earlier manifest.",
+                    ref=ref,
+                    names=", ".join(dict.fromkeys(names)),
+                )
+            )
+    return warnings
