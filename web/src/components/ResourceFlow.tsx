@@ -8,8 +8,10 @@ import { displayName } from '../state/displayName'
 import { computeLayers } from '../state/flow'
 import type { Condition } from '../state/health'
 import type { Resource } from '../state/objects'
+import type { Cluster } from '../state/snapshot'
 import { HealthIcon } from './Health'
 import classes from './ResourceFlow.module.css'
+import { RestartButton } from './RestartButton'
 
 const CONDITIONS: Record<string, Condition> = {
   Running: 'well',
@@ -20,6 +22,8 @@ const CONDITIONS: Record<string, Condition> = {
 }
 
 interface ResourceFlowProps {
+  /** If given, the selected program can be restarted. */
+  cluster?: Cluster
   view: GroupView
   resources: readonly Resource[]
   /** The events, newest first. They provide the start duration of each step. */
@@ -29,7 +33,7 @@ interface ResourceFlowProps {
 /**
  * Show the steps of a group in start order with their current state, and the details of the selected step.
  */
-export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
+export function ResourceFlow({ cluster, view, resources, events }: ResourceFlowProps) {
   const { t, translateLabel } = useI18n()
   const [selected, setSelected] = useState('')
   const steps = view.resources.map((resource) => {
@@ -69,6 +73,7 @@ export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
         ))}
       </div>
       {expanded && <StepDetails view={expanded.view} stored={expanded.stored} events={events} />}
+      {cluster && <RestartButton cluster={cluster} view={view} step={expanded?.name ?? ''} />}
     </>
   )
 }

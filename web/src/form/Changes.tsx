@@ -43,7 +43,7 @@ function EffectList({ effects }: { effects: Effect[] }) {
       <b>{t(disruptive.length ? 'review.disruptive' : 'review.nonDisruptive')}</b>
       <ul>
         {[...disruptive, ...effects.filter((effect) => !effect.disruptive)].map((effect) => (
-          <li key={`${effect.kind} ${effect.name}`}>
+          <li key={`${effect.kind} ${effect.name}`} className={effect.kind === 'drops' ? 'warn' : undefined}>
             {t(`effect.${effect.kind}`, { name: effect.name, node: effect.node })}
           </li>
         ))}

@@ -30,7 +30,8 @@ export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'
       field.valueType === 'number' &&
       t('settings.range', { from: rule.minimum, to: rule.maximum }),
     rule.maxDuration && t('settings.range', { from: rule.minDuration || '0s', to: rule.maxDuration }),
-    rule.immutable && t(stored ? 'settings.fixed' : 'settings.never'),
+    rule.immutable && kind !== 'VirtualIP' && t(stored ? 'settings.fixed' : 'settings.never'),
+    rule.immutable && kind === 'VirtualIP' && stored && t('address.elsewhere'),
   ]
   return {
     label: getLabel(kind, path),

@@ -26,6 +26,7 @@ export interface Effect {
     | 'watches'
     | 'unwatched'
     | 'created'
+    | 'drops'
     | 'times'
     | 'fenced'
     | 'unfenced'
@@ -64,6 +65,7 @@ function getChangeEffects({ before, after }: Change, active: string): Effect[] {
         node: mustLeave ? active : undefined,
         disruptive: mustLeave,
       },
+      ...(after && dropsRecord(before, after) ? [{ kind: 'drops' as const, name, disruptive: false }] : []),
     ]
   }
   if (!after) return [{ kind: 'stops', name, disruptive: active !== '' }]
@@ -74,6 +76,17 @@ function getChangeEffects({ before, after }: Change, active: string): Effect[] {
   const orderOnly =
     changed.length > 0 && changed.every((field) => field === 'after' || field === 'onStartFailure')
   return [{ kind: orderOnly ? 'order' : 'settings', name, disruptive: false }]
+}
+
+/** Return whether a group loses what its protection recorded, as when an old version is restored. */
+function dropsRecord(before: Manifest, after: Manifest): boolean {
+  const read = ({ spec, metadata }: Manifest) => [
+    spec.module?.name,
+    spec.localPaths?.length,
+    spec.localUnits?.length,
+    metadata.labels?.['hasys.business-group'],
+  ]
+  return read(before).some((value, index) => value && !read(after)[index])
 }
 
 /** Return the steps that start after the given step, directly or transitively. */

@@ -159,7 +159,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
           </div>
         }
       >
-        <ResourceFlow view={view} resources={stored?.resources ?? []} events={events} />
+        <ResourceFlow cluster={cluster} view={view} resources={stored?.resources ?? []} events={events} />
       </Panel>
       {!unreachable && cluster.view?.quorum && (
         <DifferencesPanel cluster={cluster} view={view} allowed={permissions.operate} />

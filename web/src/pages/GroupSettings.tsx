@@ -17,6 +17,7 @@ import { useCluster } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
 import { flowPath, groupPath } from '../state/url'
 import { AddParts } from './settings/AddParts'
+import { AddressSettings } from './settings/AddressSettings'
 import { ModuleSettings } from './settings/ModuleSettings'
 import { MonitorSettings } from './settings/MonitorSettings'
 import { RemoveGroup } from './settings/RemoveGroup'
@@ -50,6 +51,7 @@ export default function GroupSettings({ cluster: id, group: name }: { cluster: s
             <Panel title={t('settings.name')}>
               <DisplayNameInput manifest={manifest} onChange={draft.put} />
             </Panel>
+            <AddressSettings cluster={cluster} draft={draft} />
             {renderSection('nodes', faults, { path: 'spec', fields: isFarm ? ['nodes', 'farm'] : ['nodes'] })}
             {renderSection('dependencies', faults, {
               path: 'spec',

@@ -87,8 +87,30 @@ export function getGroupActions(view: GroupView, members?: ReadonlyMap<string, N
   if (!view.paused) actions.push({ name: 'pause', spec: { type: Type.Pause, group }, time: 'until' })
   if (!view.maintenance) actions.push({ name: 'maintenance', spec: { type: Type.StartMaintenance, group } })
   if (view.seats.length) actions.push({ name: 'rolling', spec: { type: Type.Restart, group } })
+  if (listRestartable(view).length)
+    actions.push({ name: 'restartGroup', spec: { type: Type.Restart, group } })
   actions.push({ name: 'stop', spec: { type: Type.Stop, group } })
   return [...actions, ...getEmergencyActions(view, otherNodes, members)]
+}
+
+/** The kinds that can be programs. The cluster decides for each resource (hasys/api/schema/restart_plan.py). */
+const PROGRAM_KINDS = /^(Application|Command|Database|OcfResource|Pooler|PostgreSQL|Share|SystemdUnit)$/
+
+function listRestartable(view: GroupView): string[] {
+  const isServing = view.active && ['Running', 'Degraded'].includes(view.phase)
+  if (!isServing || view.seats.length || view.maintenance || isInHandover(view)) return []
+  return view.resources.filter(({ kind }) => PROGRAM_KINDS.test(kind)).map(({ name }) => name)
+}
+
+/** Return the action that restarts one step, if that is possible now. */
+export function getProgramRestart(view: GroupView, step: string): Action | undefined {
+  if (!listRestartable(view).includes(step)) return undefined
+  return {
+    name: 'restartProgram',
+    spec: { type: Type.Restart, group: view.name },
+    field: 'step',
+    choices: [step],
+  }
 }
 
 /** Return the actions that bypass the cooperation of a node. A lost or drained node cannot be their target. */
