@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from dataclasses import replace
 from pathlib import Path
 from shutil import get_terminal_size
 
@@ -107,11 +108,21 @@ def _select_translation(requested: str, page: str) -> str:
     return korean if is_wanted and _page_path(korean).exists() else page
 
 
+def _find_headings(words: str, page: str) -> list[str]:
+    """Return the first headings of a page that match ``words``, in the order of the page."""
+    sections = list(split_pages({page: _page_path(page).read_text("utf-8")}))[1:]
+    headings = [replace(section, page_title="", text="") for section in sections]
+    found = Index(headings, korean=page.startswith("ko/")).search(words)
+    return [section.heading for section in headings if section in found][:_HEADINGS_PER_PAGE]
+
+
 def _former_name_hint(requested: str, page: str) -> str:
-    """Return the lines that point to other pages if a word led to ``page`` only as its former name, or else ""."""
+    """Return the lines that point to the subject if a word led to ``page`` only as its former name, or else ""."""
     if "/" in requested or requested in page.split("/"):
         return ""
     lines = [msg("cli_docs.former_name", "{term!r} is a former name of the page {page}", term=requested, page=page)]
+    if headings := _find_headings(requested, _select_translation(requested, page)):
+        lines.append(msg("cli_docs.see_sections", "see its sections: {headings}", headings="; ".join(headings)))
     if requested == "health":
         lines.append(
             msg(

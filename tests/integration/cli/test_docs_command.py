@@ -109,3 +109,22 @@ def test_former_name_prints_its_page_with_a_hint_to_other_pages(hasys: Run) -> N
     assert "hasys status" in result.stderr
     assert "guides/backup" in hasys("docs", "store").stderr
     assert hasys("docs", "two-servers").stderr == ""
+
+
+@pytest.mark.parametrize(
+    ("word", "heading"),
+    [
+        ("drbd", "Keep a service's data on DRBD"),
+        ("fencing", "Do I need fencing (STONITH)?"),
+        ("upgrade", "Upgrade hasys"),
+        ("gateway", "Automatic failover with only two servers (gateway)"),
+    ],
+)
+def test_name_of_a_merged_page_points_to_its_section(hasys: Run, word: str, heading: str) -> None:
+    result = hasys("help", "--manual", word)
+    assert heading in result.stderr
+    assert f"## {heading}" in result.stdout.splitlines()
+
+
+def test_current_page_takes_precedence_over_a_former_name() -> None:
+    assert resolve_page("postgresql") == "guides/postgresql"
