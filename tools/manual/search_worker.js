@@ -36,16 +36,28 @@ class Index {
   }
 
   search(query) {
-    const columns = [...new Set(this.parse(query))].map((term) => this.scoreTerm(term));
+    const terms = [...new Set(this.parse(query))];
+    const columns = terms.map((term) => this.scoreTerm(term));
+    const forms = terms.flatMap((term) => this.synonyms.get(term) ?? [term]);
     const literals = findAll(query, /--\w[\w-]*|\w+(?:[./_]\w+)+/g);
     return this.sections
       .flatMap((section, row) => {
         const scores = columns.map((column) => column[row]);
         const share = sum(scores.map((score) => score > 0)) / scores.length;
-        const score = sum(scores) * share * section.weight * this.scoreLiterals(section, literals);
-        return share >= 0.5 ? [{ ...section, score }] : [];
+        const score = sum(scores) * share ** 2 * section.weight * this.scoreLiterals(section, literals);
+        const coverage = Math.max(...section.title.split("(").map((name) => this.coverage(name, forms)));
+        return share >= 0.5 ? [{ ...section, score: score * (1 + this.config.weights.coverage * coverage) }] : [];
       })
       .sort((first, second) => second.score - first.score);
+  }
+
+  coverage(heading, forms) {
+    const words = findAll(heading, WORD).map((word) => this.encodeWord(word));
+    const present = forms.filter((form) => words.join("").includes(form));
+    const found = words
+      .filter((word) => !this.stopWords.has(word))
+      .map((word) => present.some((form) => word.includes(form) || form.includes(word)));
+    return sum(found) / Math.max(found.length, 1);
   }
 
   *parse(query) {
@@ -92,7 +104,7 @@ class Index {
   scoreLiterals({ page, title, text }, literals) {
     const found = literals.filter((literal) => `${title} ${text}`.toLowerCase().includes(literal));
     const definesOption = page === this.config.optionReference && found.some((literal) => literal.startsWith("--"));
-    return this.config.weights.literal ** ((found.length > 0) + definesOption);
+    return this.config.weights.literal ** ((found.length > 0) + (definesOption || found.includes(title.toLowerCase())));
   }
 }
 

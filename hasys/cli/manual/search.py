@@ -14,9 +14,9 @@ from functools import cache
 
 from hasys.cli.manual.vocabulary import ENGLISH_ENDINGS, KOREAN_ENDING, STOP_WORDS, SYNONYMS
 
-WEIGHTS = {"heading": 1.0, "title": 0.5, "synonym": 0.7, "literal": 100.0}
-"""The worth of a match in a heading, in a page's title and of a synonym, relative to many matches in the text, and
-the factor for a section that has a pasted option or file name in full."""
+WEIGHTS = {"heading": 1.0, "title": 0.5, "synonym": 0.85, "coverage": 0.6, "literal": 100.0}
+"""The worth of a match in a heading, in a page's title and of a synonym, relative to many matches in the text. Then
+the bonus for a heading that the query covers entirely, and the factor for a pasted option or file name."""
 TYPICAL_LENGTH = 900
 """The characters of a typical section. A match counts less in a longer one."""
 OPTION_REFERENCE = "reference/commands"
@@ -100,14 +100,27 @@ class Index:
     def search(self, query: str) -> list[Section]:
         """Return the sections that have at least half of the query's terms, best first."""
         query = unicodedata.normalize("NFC", query).lower()
-        columns = [self._score_term(term) for term in dict.fromkeys(self._parse(query))]
+        terms = dict.fromkeys(self._parse(query))
+        columns = [self._score_term(term) for term in terms]
+        forms = [form for term in terms for form in self._synonyms.get(term, [term])]
         literals = _LITERAL.findall(query)
         ranked = []
         for section, scores in zip(self._sections, zip(*columns, strict=True), strict=False):
             share = sum(score > 0 for score in scores) / len(scores)
             if share >= 0.5:
-                ranked.append((sum(scores) * share * section.weight * _score_literals(section, literals), section))
+                score = sum(scores) * share**2 * section.weight * _score_literals(section, literals)
+                # The words in parentheses are a second name for the subject.
+                coverage = max(self._coverage(name, forms) for name in section.heading.split("("))
+                ranked.append((score * (1 + WEIGHTS["coverage"] * coverage), section))
         return [section for _, section in sorted(ranked, key=lambda entry: -entry[0])]
+
+    def _coverage(self, heading: str, forms: list[str]) -> float:
+        """Return the share of a heading's words that the query has. Each further word narrows the subject."""
+        words = list(map(_encode_word, _WORD.findall(heading)))
+        present = [form for form in forms if form in "".join(words)]
+        words = [word for word in words if word not in self._stop_words]
+        found = [any(form in word or word in form for form in present) for word in words]
+        return sum(found) / max(len(found), 1)
 
     def _parse(self, query: str) -> Iterator[str]:
         """Yield the encoded terms of a query. Several words form one term if they have synonyms as a phrase."""
@@ -151,6 +164,6 @@ class Index:
 
 def _score_literals(section: Section, literals: list[str]) -> float:
     found = [literal for literal in literals if literal in f"{section.heading} {section.text}".lower()]
-    # Many pages mention an option, but one page defines it.
+    # Many pages mention an option or a file, but one page defines it.
     defines_option = section.page == OPTION_REFERENCE and any(literal.startswith("--") for literal in found)
-    return WEIGHTS["literal"] ** (bool(found) + defines_option)
+    return WEIGHTS["literal"] ** (bool(found) + (defines_option or section.heading.lower() in found))

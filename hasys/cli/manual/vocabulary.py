@@ -6,7 +6,7 @@ The patterns must mean the same in Python and in JavaScript.
 ENGLISH_ENDINGS = (
     (r"(?<=..)ie[sd]$", "y"),
     (r"(?<=..[^su])s$", ""),
-    (r"(?<=...)(?:ing|ed)$|(?<=.....)(?:ment|ally)$|(?<=.....t)ion$|(?<=recover)y$", ""),
+    (r"(?<=...)(?:ing|ed)$|(?<=.....)(?:ment|ally)$|(?<=.....t)ion$|(?<=recover)y$|(?<=ous)ly$", ""),
     (r"(?<=...)e$", ""),
     (r"(?<=..([bglmnpt]))\1$", ""),
 )
@@ -20,24 +20,28 @@ KOREAN_ENDING = (
 
 STOP_WORDS = """
 a an the i my me we our you your it its is are was be been do does did can could should will would how what which why
-where when to of in on at for from with by as and or if that this there have has get want need use hasys
-어떻게 방법 법 왜 무엇 어떤 어느 내 제 우리 때 시 수 것 중 및 있나요 하나요 되나요 하려면 하기 경우
+where when to of in on at for from with by as and or if that this there have has get want need use after hasys
+어떻게 방법 법 왜 무엇 어떤 어느 내 제 우리 때 시 수 것 중 및 있나요 하나요 되나요 하려면 하기 경우 때문 때문에 됨
+돼요 됩니다 후 뒤
 """
 
 SYNONYMS = """
 server, node, machine, host, 서버, 노드, 장비
 service, group, application, app, 서비스, 그룹, 애플리케이션
-virtual ip, vip, floating ip, service address, 가상 ip, 가상 아이피
+virtual ip, vip, floating ip, service address, 가상 ip, 가상 아이피, 대표 ip, 서비스 ip
 address, ip, 주소, 아이피
-active, primary, master, 액티브, 마스터, 운영 서버
-standby, secondary, slave, passive, replica, 스탠바이, 슬레이브, 대기 서버, 복제본
+active, primary, master, 액티브, 마스터, 운영 서버, 운영 노드
+standby, secondary, slave, passive, 스탠바이, 슬레이브, 대기 서버, 대기 노드
+replica, 사본, 복제본, 레플리카
+replicate, mirror, 복제, 미러링
+stale, outdated, out of sync, 뒤처
 witness, tiebreaker, tie breaker, qdevice, third node, third server, 위트니스, 감시 노드
 majority, quorum, 과반수, 쿼럼, 정족수
-failover, fail over, takeover, take over, 페일오버, 장애 조치, 절체
+failover, fail over, takeover, take over, 페일오버, 장애 조치, 장애 절체, 절체
 switchover, switch over, manual failover, move, 스위치오버, 수동 절체, 전환, 옮기, 이동
 failback, fail back, move back, preempt, nopreempt, 페일백, 원복, 복귀
-fence, stonith, 펜싱
-split brain, both active, both master, two masters, 스플릿 브레인
+fence, stonith, 펜싱, 차단
+split brain, both active, both master, two masters, dual primary, 스플릿 브레인
 dead, died, die, dies, down, crash, failed, failure, 죽, 다운, 고장, 장애
 two, 2, both, pair, 두 대, 2대, 두, 양쪽
 not, no, cannot, without, never, 안, 않, 없, 못
@@ -49,7 +53,7 @@ patch, update, 패치, 업데이트
 restart, 재시작, 재기동, 다시 시작
 reboot, 재부팅, 리부팅
 stop, shut down, shutdown, 중지, 정지, 종료
-disable, turn off, switch off, suspend, pause, 끄기, 비활성화, 일시 중지
+disable, turn off, switch off, suspend, pause, prevent, 끄기, 끄, 방지, 비활성화, 일시 중지
 protect, highly available, high availability, 보호, 이중화
 alert, notification, notify, alarm, 알림, 알람, 경보
 mail, email, smtp, 메일, 이메일
@@ -71,11 +75,27 @@ oracle, 오라클
 tibero, 티베로
 windows, 윈도우
 container, docker, podman, 컨테이너, 도커
-vm, virtual machine, guest, vmware, 가상 머신
+vm, virtual machine, guest, 가상 머신
 directory, folder, 디렉터리, 디렉토리, 폴더
 web manager, gui, web ui, dashboard, 웹 관리 서버, 웹 콘솔
 password, 비밀번호, 암호, 패스워드
 interface, nic, network card, 인터페이스, 랜카드
 load balancer, load balancing, 로드 밸런서, 부하 분산
+snapshot, 스냅숏, 스냅샷
+loss, lose, lost, 손실, 유실, 잃
+site, data center, datacenter, 사이트, 센터
+subnet, network segment, 서브넷, 대역
+reach, connect, ping, 접속, 연결
+how many, number, 몇 대, 대수, 개수
+slow, too long, 느리, 느린, 느려, 느림, 오래 걸
+shorten, reduce, speed up, 단축, 줄이
+script, hook, 스크립트
+watchdog, 워치독, 와치독
+heartbeat, 하트비트, 핫빗
+gateway, 게이트웨이
+upgrade, 업그레이드
+certificate, cert, 인증서
+firewall, 방화벽
+power failure, power loss, power outage, blackout, 정전
 """
 """Each line lists terms that find each other. Readers often search with the terms of another product."""

@@ -12,12 +12,16 @@ import sys
 import unicodedata
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, Route, expect
 
+from hasys.cli.commands.docs import read_sections
+from hasys.cli.manual.search import Index
 from tests import ROOT
 from tests.e2e.browser.conftest import UI_TIMEOUT_MS
+from tests.support.manual_questions import QUESTIONS
 from tests.support.ports import free_port
 
 HELP_DIR = ROOT / "hasys/manager/help"
@@ -64,9 +68,9 @@ def test_search_finds_english_and_korean_words(page: Page, help_url: str) -> Non
     search = page.get_by_role("textbox", name="Search")
     for words, expected in {
         "RPO": "concepts/guarantees",
-        "uninstall": "guides/uninstall",
+        "uninstall": "guides/install",
         "재해 복구": "ko/disaster-recovery",
-        "절체": "ko/daily-operation",
+        "수동 절체": "ko/daily-operation",
     }.items():
         search.clear()
         search.press_sequentially(words)
@@ -75,14 +79,18 @@ def test_search_finds_english_and_korean_words(page: Page, help_url: str) -> Non
         expect(page.locator(among_first_five).first).to_be_visible()
 
 
-def assert_found(page: Page, words: str, expected: str) -> None:
-    """Search for ``words``, and check that one of the first three results is the page ``expected``."""
+def enter_query(page: Page, words: str) -> None:
     search = page.get_by_role("textbox", name="Search")
     search.clear()
     search.press("End")
     expect(page.locator(".md-search-result__item")).to_have_count(0)
     search.fill(words)
     search.press("End")
+
+
+def assert_found(page: Page, words: str, expected: str) -> None:
+    """Search for ``words``, and check that one of the first three results is the page ``expected``."""
+    enter_query(page, words)
     among_first_three = f".md-search-result__item:nth-child(-n+3) > a[href*='/{expected}.html']"
     expect(page.locator(among_first_three).first, words).to_be_visible()
 
@@ -92,13 +100,34 @@ def test_search_finds_pasted_text_and_prefers_pages_for_administrators(page: Pag
     for words, expected in {
         "--accept-loss": "reference/commands",
         "node.yaml": "reference/settings",
-        "split-brain": "guides/quorum-loss",
-        "asynchronous": "guides/postgresql-replication",
-        "STONITH": "guides/fencing",
-        "과반수": "ko/troubleshooting",  # The heading has a particle after the word.
-        unicodedata.normalize("NFD", "절체"): "ko/daily-operation",
+        "split-brain": "guides/split-brain",
+        "asynchronous": "advanced/postgresql-replication",
+        "STONITH": "guides/platforms",
+        "과반수": "ko/service-down",  # The heading has a particle after the word.
+        unicodedata.normalize("NFD", "수동 절체"): "ko/daily-operation",
     }.items():
         assert_found(page, words, expected)
+
+
+@pytest.mark.parametrize("korean", [False, True])
+def test_browser_and_terminal_give_the_same_first_result(page: Page, help_url: str, korean: bool) -> None:
+    index = Index(read_sections(), korean=korean)
+    page.goto(help_url)
+    for query in (question.korean if korean else question.english for question in QUESTIONS):
+        best = index.search(query)[0]
+        enter_query(page, query)
+        # The theme shows a page's title, followed by the sections that rank higher than the page's introduction.
+        link = page.locator(".md-search-result__item:first-child > a").nth(int(best.heading != best.page_title))
+        expect(link.locator("h1, h2"), query).to_have_text(best.heading)
+        assert unquote(urlsplit(link.get_attribute("href") or "").path) == f"/help/{best.page}.html"
+        if best.heading == best.page_title:
+            expect(page.locator(".md-search-result__item:first-child > a"), query).to_have_count(1)
+
+
+def test_bookmark_of_a_former_page_leads_to_its_successor(page: Page, help_url: str) -> None:
+    page.goto(f"{help_url}/guides/quorum-loss.html", wait_until="commit")
+    expect(page).to_have_url(f"{help_url}/guides/service-down.html")
+    expect(page.get_by_role("heading", level=1)).to_contain_text("The service is down")
 
 
 def test_search_works_below_the_prefix_of_a_reverse_proxy(page: Page, help_url: str) -> None:
@@ -108,8 +137,8 @@ def test_search_works_below_the_prefix_of_a_reverse_proxy(page: Page, help_url: 
         route.fulfill(response=route.fetch(url=upstream, headers={"X-Forwarded-Prefix": "/ops"}))
 
     page.context.route("**/*", forward)
-    page.goto(help_url.replace("/help", "/ops/help/guides/fencing.html"))
-    assert_found(page, "uninstall", "ops/help/guides/uninstall")
+    page.goto(help_url.replace("/help", "/ops/help/guides/platforms.html"))
+    assert_found(page, "uninstall", "ops/help/guides/install")
 
 
 def test_search_works_in_a_copy_of_the_site_without_a_web_server(browser: Browser, tmp_path: Path) -> None:
@@ -117,7 +146,7 @@ def test_search_works_in_a_copy_of_the_site_without_a_web_server(browser: Browse
     expect.set_options(timeout=UI_TIMEOUT_MS)
     with browser.new_context(offline=True, viewport={"width": 1440, "height": 900}) as context:
         page = context.new_page()
-        page.goto((site / "guides/fencing.html").as_uri())
+        page.goto((site / "guides/platforms.html").as_uri())
         assert_found(page, "--accept-loss", "reference/commands")
 
 
@@ -133,7 +162,7 @@ def test_dark_mode_follows_the_browser_and_the_choice_is_remembered(page: Page, 
     page.goto(help_url)
     expect(page.locator("body")).to_have_attribute("data-md-color-scheme", "slate")
     page.get_by_title("Switch to light mode").click()
-    page.goto(f"{help_url}/tutorial/demo.html")
+    page.goto(f"{help_url}/guides/how-it-works.html")
     expect(page.locator("body")).to_have_attribute("data-md-color-scheme", "default")
 
 
@@ -146,7 +175,7 @@ def test_help_links_of_the_manager_follow_its_page_and_language(page: Page, url:
     expect(page.get_by_role("link", name="Help", exact=True)).to_have_attribute("href", "/help/index.html")
     page.get_by_role("link", name="Users").click()
     link = page.get_by_role("link", name="Help for this page")
-    expect(link).to_have_attribute("href", "/help/guides/manager-access.html#grant-change-or-revoke-a-role")
+    expect(link).to_have_attribute("href", "/help/guides/users.html#grant-change-or-revoke-a-role")
 
     page.get_by_role("button", name="한국어").click()
     expect(page.get_by_role("link", name="도움말", exact=True)).to_have_attribute("href", "/help/ko/index.html")
@@ -156,7 +185,7 @@ def test_help_links_of_the_manager_follow_its_page_and_language(page: Page, url:
     manual.wait_for_load_state()
     expect(manual.locator("html")).to_have_attribute("lang", "ko")
     expect(manual.locator("h2:target")).to_contain_text("역할 부여, 변경, 회수하기")
-    manual.goto(manual.url.replace("manager-access", "web-manager"))
+    manual.goto(manual.url.replace("users.html", "web-manager.html"))
     widths = manual.locator("article img").evaluate_all("images => images.map(image => image.naturalWidth)")
     assert widths
     assert all(widths)

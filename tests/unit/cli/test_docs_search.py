@@ -59,3 +59,14 @@ def test_all_words_outrank_many_repeats_of_one() -> None:
 def test_task_page_in_one_language_precedes_the_reference(korean: bool, first: str) -> None:
     pages = dict.fromkeys(("reference/a", "guides/a", "ko/a"), "# DRBD")
     assert [page for page, _ in search(pages, "drbd", korean=korean)] == [first, "reference/a"]
+
+
+@pytest.mark.parametrize("heading", ["Renew a lease", "Keep the right to serve (lease renewing)"])
+def test_heading_that_the_query_covers_precedes_a_narrower_one(heading: str) -> None:
+    pages = {"guides/a": f"# A\n## Renew a lease in the browser\n## {heading}"}
+    assert search(pages, "renew lease")[0] == ("guides/a", heading)
+
+
+def test_section_named_like_a_pasted_file_precedes_those_that_mention_it() -> None:
+    pages = {"guides/a": "# Edit node.yaml\nOpen node.yaml.", "reference/b": "# B\n## node.yaml"}
+    assert search(pages, "node.yaml")[0] == ("reference/b", "node.yaml")
