@@ -7150,7 +7150,7 @@ class OperationSpec(_message.Message):
         Stop: OperationSpec._Type.ValueType  # 50
         Start: OperationSpec._Type.ValueType  # 51
         Restart: OperationSpec._Type.ValueType  # 52
-        """Restarts a farm, node by node."""
+        """Restarts the programs of a group, or only `step`. A farm restarts whole, node by node."""
         Cancel: OperationSpec._Type.ValueType  # 60
         """Cancels a scheduled operation or a restart."""
         StartMaintenance: OperationSpec._Type.ValueType  # 70
@@ -7175,7 +7175,7 @@ class OperationSpec(_message.Message):
     Stop: OperationSpec.Type.ValueType  # 50
     Start: OperationSpec.Type.ValueType  # 51
     Restart: OperationSpec.Type.ValueType  # 52
-    """Restarts a farm, node by node."""
+    """Restarts the programs of a group, or only `step`. A farm restarts whole, node by node."""
     Cancel: OperationSpec.Type.ValueType  # 60
     """Cancels a scheduled operation or a restart."""
     StartMaintenance: OperationSpec.Type.ValueType  # 70
@@ -7218,7 +7218,7 @@ class OperationSpec(_message.Message):
     user: _builtins.str
     """For Run: the user that runs the command. If empty, root."""
     by: _builtins.str
-    """For Fence: the node whose agent performs the fencing."""
+    """For Fence and Restart: the node whose agent acts. The server sets this."""
     accept_loss: _builtins.bool
     """For Failover: accept a replica that may lack acknowledged commits."""
     accept_mixture: _builtins.bool
