@@ -2,28 +2,71 @@
 
 from __future__ import annotations
 
+import os
 import re
+import sys
 from collections.abc import Iterable
 
 import click
 
 from hasys.cli.examples import EXAMPLES
 from hasys.cli.output.markdown import wrap_text
-from hasys.cli.output_translation import translate
+from hasys.cli.output_translation import is_korean_selected, translate
 from hasys.model.coded_messages import msg
 from hasys.model.former_names import current_spelling
+from hasys.util.i18n import korean_catalog
 
 _EXAMPLE_WIDTH = 76
 """The width of an example that, with its indentation and a backslash, fits a terminal of 80 columns."""
 
 
 class _ContextWithExamples(click.Context):
-    """A click context whose help ends with the examples of its command."""
+    """A click context whose help is translated, and ends with the examples of its command."""
 
     def get_help(self) -> str:
         lines = [f"  {line}" for example in examples_of(self) for line in wrap_example(example)]
         heading = translate(msg("help.examples", "Examples"))
-        return "\n".join([super().get_help(), *([f"\n{heading}:", *lines] if lines else [])])
+        parts = [self._format_in_korean() or super().get_help(), *([f"\n{heading}:", *lines] if lines else [])]
+        if (current := current_spelling(_path_of(self))) != _path_of(self):
+            note = msg(
+                "help.former_name",
+                "This name keeps working. The current one is '{command}'.",
+                command=f"hasys {current}",
+            )
+            parts += ["", translate(note)]
+        return "\n".join(parts)
+
+    def _format_in_korean(self) -> str:
+        """Return the help in Korean, or "" if another language is selected or the command has no translation."""
+        paragraphs = paragraphs_of(self.command)
+        if not is_korean_selected(sys.stdout, os.environ):
+            return ""
+        korean = korean_catalog().translate_label
+        if all(korean(paragraph) == paragraph for paragraph in paragraphs):
+            return ""
+        formatter = self.make_formatter()
+        self.command.format_usage(self, formatter)
+        for paragraph in paragraphs:
+            formatter.write("\n" + "".join(f"  {line}\n" for line in wrap_text(korean(paragraph), formatter.width - 2)))
+        with formatter.section(translate(msg("help.options", "Options"))):
+            for option in self.command.get_params(self):
+                if isinstance(option, click.Option) and (record := option.get_help_record(self)):
+                    text = korean(option.help or "") + record[1].removeprefix(option.help or "")
+                    formatter.write(f"  {record[0]}\n")
+                    formatter.write("".join(f"      {line}\n" for line in wrap_text(text, formatter.width - 6)))
+        if isinstance(self.command, click.Group):
+            rows = [(name, korean(each.get_short_help_str(limit=80))) for name, each in self.command.commands.items()]
+            write_rows(formatter, msg("help_section.commands", "Commands"), rows, max(map(len, self.command.commands)))
+        return formatter.getvalue().rstrip("\n")
+
+
+def paragraphs_of(command: click.Command) -> list[str]:
+    """Return the paragraphs of a command's help, each on one line, as they appear among the catalog's labels."""
+    return [" ".join(paragraph.replace("\b", "").split()) for paragraph in (command.help or "").split("\n\n")]
+
+
+def _path_of(ctx: click.Context) -> str:
+    return f"{_path_of(ctx.parent)} {ctx.info_name}".strip() if ctx.parent else ""
 
 
 def add_examples_to_help(command: click.Command) -> None:
@@ -36,10 +79,7 @@ def add_examples_to_help(command: click.Command) -> None:
 
 def examples_of(ctx: click.Context) -> list[str]:
     """Return the examples of a command or, for a group, the first example of each subcommand."""
-    path, group = "", ctx.command
-    while ctx.parent is not None:
-        path, ctx = f"{ctx.info_name} {path}", ctx.parent
-    path = current_spelling(path.strip())
+    path, group = current_spelling(_path_of(ctx)), ctx.command
     if not isinstance(group, click.Group):
         return EXAMPLES.get(path) or EXAMPLES.get(path.partition(" --")[0], [])
     examples = list(EXAMPLES.get(path, ()))

@@ -171,6 +171,8 @@ class TableGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if ctx.resilient_parsing:  # Shell completion must not fail on a typo.
             return super().resolve_command(ctx, args)
+        if args[0] == "help" and "help" not in self.table:
+            args = [*args[1:2], "--help"]
         if args[0] not in self.list_commands(ctx) and not args[0].startswith("-"):
             hint = self.suggestions.get(args[0])
             ctx.fail(

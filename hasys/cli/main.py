@@ -30,6 +30,12 @@ def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bo
     help=msg("help.description", "Keep a service running when its server fails."),
     footer=(
         msg(
+            "help.first_steps",
+            "First steps: install hasys on both servers. Run 'hasys init' on the first, and the command "
+            "that it prints on the second. Then run 'hasys protect' where your application runs. Set up "
+            "alerts with 'hasys manager alerts', and backups with 'hasys data backup'.",
+        ),
+        msg(
             "help.exit_statuses",
             "Exit status: 0 success, 1 refused or failed (one line gives the reason), 2 usage error, 3 no server "
             "reachable, 4 timed out.",

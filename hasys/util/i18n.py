@@ -70,6 +70,10 @@ class Catalog:
             return "".join(arguments[name] if name else piece for name, piece in text.pieces)
         return PLACEHOLDER.sub(lambda placeholder: arguments[placeholder[1]], translation)
 
+    def translate_label(self, text: str) -> str:
+        """Return the translation of exactly this label, or else the text. No part of it is translated alone."""
+        return self._labels.get(text, text)
+
     def _translate_by_template_match(self, text: str) -> str:
         return self._english_text_matcher.translate(text) if any(map(str.isalpha, text)) else text
 

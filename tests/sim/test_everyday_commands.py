@@ -7,9 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
+from hasys.api.schema.prose_fields import set_prose
+from hasys.cli.output.cluster_status_tables import render_status
+from hasys.cli.output.printing import render_to_text
+from hasys.model.coded_messages import msg
 from hasys.workflows.rolling import runner
-from tests.support.cli.simulated_cluster import SimulatedCluster, simulated_cluster
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
 from tests.support.messages import has_message
 
 NODES = [{"name": "n1", "priority": 2}, {"name": "n2", "priority": 1}]
@@ -172,3 +177,29 @@ def test_status_states_a_lost_node_once(cluster: SimulatedCluster, is_paused: bo
     assert has_message(text, "cli_status.recover_hint") == is_paused
     assert has_message(text, "headline.repair") != is_paused
     assert json.loads(run(cluster, "status -o json"))["groups"][0]["alone"] == "n1: Lost, no keep-alive"
+
+
+def test_off_reports_that_the_node_still_holds_the_group_in_maintenance(cluster: SimulatedCluster) -> None:
+    assert has_message(
+        run(cluster, "pause web; maintenance on n1; maintenance off web"), "status_view.node_maintenance"
+    )
+    assert holds(cluster) == {"mode"}
+
+
+def test_status_names_a_group_that_recover_would_skip(cluster: SimulatedCluster) -> None:
+    run(cluster, "maintenance on web")
+    lose(cluster, "n1")
+    assert has_message(run(cluster, "status"), "headline.recover_group", group="web")
+
+
+def test_status_without_a_majority_states_that_once(cluster: SimulatedCluster) -> None:
+    status = cluster.complete(Process(cluster, print).status())
+    status.cluster.quorum, status.nodes[1].state = False, "Lost"
+    for group in status.groups:
+        group.phase = "Blocked"
+        set_prose(
+            group, reason=msg("group_status.no_quorum", "{node} cannot reach a majority", node="n2") + "; " + "other"
+        )
+    text = render_to_text(Console(width=200, color_system=None), render_status(status))
+    assert (text.count("cannot reach a majority"), text.count("other")) == (1, 2)
+    assert has_message(text, "headline.unknown", names="db, web")

@@ -204,6 +204,9 @@ def init(
     When run on one of the members, this command starts the service there and prints a 'hasys join TOKEN' command for
     each of the other members. On a terminal, it prompts for required settings that were not given as options.
 
+    Two servers are enough, but by default a failover then waits for 'hasys recover'. To make it automatic, choose a
+    --policy or add a --witness. You can also do either later.
+
     With --save-to, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
 
     After a mistake, such as a wrong address, run 'hasys init --undo' here and on each machine that has joined.

@@ -27,6 +27,9 @@ def leave(path: Path | None, yes: bool) -> None:
 
     The command is refused if the remaining members would have no majority or no node for a group. If it is interrupted,
     run it again to resume.
+
+    To dissolve a cluster of two servers, run 'hasys unprotect GROUP' for each group, and then 'hasys node uninstall' on
+    both servers.
     """
     config = load_local_config(path)
     check_quarantine_empty(config)

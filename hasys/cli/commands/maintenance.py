@@ -16,7 +16,7 @@ from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import translate, warn
 from hasys.cli.time_arguments import TimeParam
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -127,6 +127,9 @@ def end_maintenance(
             if evacuate or failover_only:
                 warn(_describe_drain(spec.node) if evacuate else _describe_pause(spec.group))
             return
+        if any(group.in_maintenance for group in status.groups if group.name == spec.group):
+            inherited = msg("status_view.node_maintenance", "its node is in maintenance mode")
+            warn(concat(spec.group, ": ", inherited))
     if evacuate:
         ctx.invoke(operations.undrain, node=NODE(target), reason=reason, timeout=timeout)
     else:

@@ -26,7 +26,17 @@ _CONFIG_OPTION = click.option(
 
 
 node = TableGroup(
-    "node", table=NODE_COMMANDS, help=msg("help.node", "Manage the servers and witnesses of the cluster.")
+    "node",
+    table=NODE_COMMANDS,
+    footer=[
+        msg(
+            "help.node_footer",
+            "To stop using hasys altogether, run 'hasys unprotect GROUP' for each group, and then 'hasys "
+            "node uninstall' on each machine. To work on a server that will return, see 'hasys "
+            "maintenance'.",
+        )
+    ],
+    help=msg("help.node", "Manage the servers and witnesses of the cluster."),
 )
 
 

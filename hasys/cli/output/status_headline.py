@@ -42,7 +42,14 @@ def list_headlines(status: api.StatusResponse) -> Iterator[str]:
         yield msg("headline.serving", "Still in service: {names}.", names=_format_names(serving))
     if down:
         advice = next(_find_messages([get_prose(node, "message") for node in status.nodes], _RECOVER_HERE), None)
-        if isinstance(advice, CodedText):
+        if all(group.in_maintenance for group in status.groups if group.name in down):
+            # A group in maintenance mode is recovered only by name.
+            yield msg(
+                "headline.recover_group",
+                "To end the maintenance and bring the service back, run 'hasys recover {group}'.",
+                group=down[0],
+            )
+        elif isinstance(advice, CodedText):
             yield msg(
                 "headline.recover_on",
                 "To bring the service back, run 'hasys recover' on {node}.",

@@ -16,6 +16,7 @@ from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS, current_spel
 from hasys.v1 import api_pb2 as api
 from tests.support.cli.fake_cluster import FakeCluster, contract_view
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 from tools.command_reference import walk_commands
 
 MERGED = ("maintenance ", "data status", "data verify", "help ")
@@ -138,3 +139,10 @@ def test_respelling_leaves_values_alone() -> None:
         respell_command_line("hasys drill db --reason 'a --on b' --on=n2 -- x --out")
         == "hasys doctor drill db --reason 'a --on b' --node=n2 -- x --out"
     )
+
+
+def test_help_of_a_former_name_gives_the_current_one(hasys: Run) -> None:
+    assert has_message(hasys("member", "add", "--help").stdout, "help.former_name", command="hasys node add")
+    assert not has_message(current := hasys("node", "add", "--help").stdout, "help.former_name")
+    assert hasys("node", "help", "add").stdout == hasys("help", "node", "add").stdout == current
+    assert hasys("node", "help").stdout == hasys("node", "--help").stdout
