@@ -8,13 +8,16 @@ from __future__ import annotations
 
 EXAMPLES: dict[str, list[str]] = {
     "demo": ["hasys demo", "hasys demo --manager"],
-    "doctor": ["hasys doctor", "hasys doctor --config /etc/hasys/shop/n1/node.yaml"],
+    "doctor": ["hasys doctor", "hasys doctor web", "hasys doctor --config /etc/hasys/shop/n1/node.yaml"],
     "init": [
+        "hasys init",
+        "hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12",
         "hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 --witness w=192.0.2.13",
         "hasys init --undo",
     ],
     "join": ["hasys join TOKEN"],
     "protect": [
+        "hasys protect",
         "hasys protect --list",
         "hasys protect mariadb --address 192.0.2.125",
         "hasys protect myapp --address 192.0.2.124 --path /srv/uploads --dry-run",
@@ -26,7 +29,7 @@ EXAMPLES: dict[str, list[str]] = {
     ],
     "unprotect": ["hasys unprotect mariadb"],
     "protect --module": [
-        "hasys protect --module mariadb --group crm --set address=192.0.2.125/24",
+        "hasys protect --module mariadb --group crm --address 192.0.2.125",
         "hasys protect --module mirror --group myapp --set unit=myapp.service --set folder=/srv/myapp "
         "--set address=192.0.2.124/24",
     ],
@@ -37,7 +40,11 @@ EXAMPLES: dict[str, list[str]] = {
     "module check": ["hasys module check ./notes"],
     "module pack": ["hasys module pack notes"],
     "status": ["hasys status", "hasys status web --watch", "hasys status -o json"],
-    "switchover": ["hasys switchover web --to n2", "hasys switchover web --at 02:00 --reason 'monthly test'"],
+    "switchover": [
+        "hasys switchover web --to n2",
+        "hasys switchover web --at 02:00 --reason 'monthly test'",
+        "hasys switchover web --cancel",
+    ],
     "new postgresql": [
         "hasys new postgresql --address 192.0.2.120/24 --apply",
         "hasys new postgresql --address 192.0.2.120/24 --disk /dev/sdb",
@@ -226,11 +233,12 @@ EXAMPLES: dict[str, list[str]] = {
     "node here": ["hasys node here"],
     "node add": [
         "hasys node add n3 --address 192.0.2.14",
+        "hasys node add w --role Witness --address 192.0.2.13",
         "hasys node add dr1 --role Observer --site busan --address 198.51.100.7",
     ],
     "node include": ["hasys node include n3 web"],
     "node remove": ["hasys node remove n3", "hasys node remove n3 --update-groups"],
-    "node replace": ["hasys node replace n2 n4 --address 192.0.2.15"],
+    "node replace": ["hasys node replace n2 n2 --address 192.0.2.12", "hasys node replace n2 n4 --address 192.0.2.15"],
     "cluster policy show": ["hasys cluster policy show"],
     "cluster policy set": [
         "hasys cluster policy set gateway --router 192.0.2.1",

@@ -10,7 +10,7 @@ _PROGRAMS = (
     "sysctl systemctl ufw umount useradd usermod yum zypper"
 )
 _VERBS = (
-    r"(?:can|cannot|could|did|will|would|may|must|found|now|then|first|never|also|only|daily|"
+    r"(?:can|cannot|could|did|will|would|may|must|found|now|then|first|never|also|only|daily|already|"
     r"(?!status|events|logs|docs|access)\w+s)"
 )
 """The words that show "hasys" to be the subject of a sentence."""

@@ -16,9 +16,12 @@ from rich.console import Console, Group
 from rich.text import Text
 
 from hasys.cli import lazy_group
+from hasys.cli.help_format import examples_of
 from hasys.cli.output.printing import make_table, render_to_text, wrap_lines
 from hasys.model.advised_commands import find_commands, shell_word
+from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from tests.support.cli.command_parsing import usage_errors
+from tools.command_reference import walk_commands
 from tools.messages import ROOT, read_catalog
 
 _ARGUMENT = re.compile(r"\{(\w+)[^}]*\}")
@@ -79,14 +82,30 @@ def test_advised_hasys_commands_parse() -> None:
 
 
 @pytest.mark.parametrize(
-    "command", ["hasys dril {group}", "hasys drill {group} --to {node}", "hasys drill --on {node}"]
+    "command", ["hasys dril {group}", "hasys doctor drill {group} --to {node}", "hasys drill --on {node}"]
 )
 def test_wrong_command_is_noticed(command: str) -> None:
     assert find_usage_errors("example", command)
 
 
+_FORMER_NAME = re.compile(
+    rf"(?<!not a )\bhasys ({'|'.join(FORMER_COMMANDS)})(?![a-z-])|(?<![a-z-])({'|'.join(FORMER_FLAGS)})(?![a-z-])"
+)
+
+
+def test_no_advice_uses_a_former_name() -> None:
+    texts = [(entry.context, f"{entry.id} {entry.string}") for entry in read_catalog() if entry.context]
+    for ctx in walk_commands():
+        options = [getattr(parameter, "help", "") or "" for parameter in ctx.command.params]
+        texts += [(ctx.command_path, text) for text in (ctx.command.help or "", *options, *examples_of(ctx))]
+    for pattern in ("web/src/i18n/**/*.json", "examples/**/*.yaml", "hasys/modules/library/**/module.yaml"):
+        texts += [(str(path), path.read_text("utf-8")) for path in ROOT.glob(pattern)]
+    found = [(place, _FORMER_NAME.search(" ".join(text.split()))) for place, text in texts]
+    assert [f"{place}: {match[0]}" for place, match in found if match] == []
+
+
 def test_advice_to_read_the_log_names_the_node() -> None:
-    assert [code for code, command in advised_commands() if command == "hasys logs"] == []
+    assert [code for code, command in advised_commands() if command == "hasys node logs"] == []
 
 
 def find_unquoted_paths() -> Iterator[tuple[str, ast.expr]]:

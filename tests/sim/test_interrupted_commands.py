@@ -24,7 +24,7 @@ from hasys.cli import cluster_connection
 from hasys.cli.commands import member
 from hasys.cli.main import app
 from hasys.model.errors import Refused
-from hasys.model.former_names import current_spelling
+from hasys.model.former_names import current_spelling, respell_command_line
 from hasys.model.group_change import FileStamp
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
 from hasys.model.preparation import StandbyPlan
@@ -307,8 +307,8 @@ def run_remedy(cluster: SimulatedCluster, record: dict[str, Any]) -> None:
     assert record["interrupted"]
     text = cluster.must_run("status")
     assert f"'{record['command']}'" in text
-    assert f"\n  {record['remedy']}\n" in text
-    for program, *arguments in map(shlex.split, record["remedy"].split("; ")):
+    assert f"\n  {respell_command_line(record['remedy'])}\n" in text
+    for program, *arguments in map(shlex.split, respell_command_line(record["remedy"]).split("; ")):
         assert program == "hasys"
         cluster.must_run(*arguments, *(() if arguments[0] in ("start", "apply") else ("--yes",)))
     cluster.sleep(3)

@@ -200,7 +200,7 @@ class _Validator:
             yield Fault(
                 ref,
                 "metadata.name",
-                msg("validation.wrong_cluster", "is not the name of this cluster: see 'hasys get clusters'"),
+                msg("validation.wrong_cluster", "is not the name of this cluster: see 'hasys config get clusters'"),
             )
         elif (member := unwrap_resource(obj)) is not None:
             yield from self._check_resource(ref, member)

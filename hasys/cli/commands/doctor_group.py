@@ -11,8 +11,10 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.diff import summary_lines
 from hasys.cli.commands.doctor import report_findings
+from hasys.cli.commands.postgresql.status import fetch_status
 from hasys.cli.lazy_group import TableGroup
 from hasys.cli.name_completion import GROUP
+from hasys.cli.output.cluster_status_tables import format_no_quorum
 from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
 from hasys.cli.output.printing import make_time_formatter, output_option
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
@@ -35,7 +37,7 @@ def check_group(ctx: click.Context, group: str, output: str) -> None:
     """
 
     async def check(cluster: ClusterClient) -> list[Finding]:
-        status = await cluster.status()
+        status = await fetch_status(cluster)
         view = next((view for view in status.groups if view.name == group), None)
         if view is None:
             parent = ctx.parent and ctx.parent.command
@@ -44,6 +46,8 @@ def check_group(ctx: click.Context, group: str, output: str) -> None:
         service = _check_service(view)
         if service.state == BAD:
             return [service]
+        if not status.cluster.quorum:
+            return [service, Finding(BAD, "failover", format_no_quorum(status.cluster), _advise("hasys status"))]
         forecast = await cluster.what_if(api.WhatIfRequest(lost=view.active))
         return [
             service,
@@ -64,7 +68,7 @@ def _check_service(group: api.GroupView) -> Finding:
     if group.phase not in ("Running", "Degraded") or not group.active:
         command = "start" if group.stopped else "recover" if group.phase in ("Blocked", "Failed") else "status"
         return Finding(BAD, "service", reason or group.phase, _advise(f"hasys {command} {group.name}"))
-    nodes = ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active"))
+    nodes = ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active")) or group.active
     found = msg(
         "placement.phase_on_node", "{group} is {phase} on {node}", group=group.name, phase=group.phase, node=nodes
     )

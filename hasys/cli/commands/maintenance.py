@@ -7,7 +7,7 @@ from datetime import datetime
 import click
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
+from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.commands import operations
 from hasys.cli.commands.operations import format_outcome, reword_operation_errors
@@ -120,7 +120,7 @@ def end_maintenance(
         has_mode = any(node.maintenance for node in status.nodes if node.name == spec.node) or any(
             group.maintenance for group in status.groups if group.name == spec.group
         )
-        evacuate = bool(spec.node) and spec.node in run_with_client(_list_drained)
+        evacuate = bool(spec.node) and spec.node in _list_drained(status)
         failover_only = any(group.paused for group in status.groups if group.name == spec.group)
         if has_mode or not (failover_only or (evacuate and not _is_drained_by_command(spec.node))):
             _set_mode(spec, timeout)
@@ -143,9 +143,10 @@ def _refuse_both(evacuate: bool, failover_only: bool) -> None:
         )
 
 
-async def _list_drained(cluster: ClusterClient) -> list[str]:
+def _list_drained(status: api.StatusResponse) -> list[str]:
     """Return the drained nodes. The status does not show the drain of a node that is down."""
-    return [each.node.metadata.name for each in (await cluster.list("Node")).objects if each.node.spec.drained]
+    nodes = run_with_client(lambda cluster: cluster.list("Node", stale=not status.cluster.quorum))
+    return [each.node.metadata.name for each in nodes.objects if each.node.spec.drained]
 
 
 def _is_drained_by_command(node: str) -> bool:
@@ -192,7 +193,7 @@ def show_status(output: str) -> None:
     if output == "json":
         print_json([{"kind": kind, "name": name, "reason": reason} for kind, name, reason in entries])
         return
-    notes = [*map(_describe_drain, run_with_client(_list_drained))]
+    notes = [*map(_describe_drain, _list_drained(status))]
     notes += [_describe_pause(group.name) for group in status.groups if group.paused]
     if entries:
         print_table(("KIND", "NAME", "REASON"), [(kind, name, translate(reason)) for kind, name, reason in entries])

@@ -1,4 +1,4 @@
-"""The ``hasys try`` command, which runs a stored or not yet stored monitor once and prints the result."""
+"""The ``hasys doctor monitor`` command, which runs a stored or not yet stored monitor once and prints the result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table columns that ``hasys get`` shows for each kind of object. This module does no I/O."""
+"""The table columns that ``hasys config get`` shows for each kind of object. This module does no I/O."""
 
 from __future__ import annotations
 

@@ -493,8 +493,8 @@ def _certificate_warning(node: str, status: pb.NodeStatus, now: float) -> str:
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
     return msg(
         "node_status.renew_certificate",
-        "{en_phrase} expires on {date} and was not renewed automatically; run 'hasys cert renew --member {node}' on a "
-        "server that has the CA key",
+        "{en_phrase} expires on {date} and was not renewed automatically; run 'hasys cluster cert renew --member "
+        "{node}' on a server that has the CA key",
         en_phrase=compat.CERTIFICATE,
         date=day,
         node=node,

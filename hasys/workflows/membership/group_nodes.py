@@ -278,7 +278,7 @@ def check_can_lose_node(objects: GroupObjects, node: str) -> None:
             msg(
                 "group_nodes.still_assigned",
                 "group {group} is still assigned to {node}; move it first with 'hasys switchover {group}' if {node} "
-                "has failed, or with 'hasys drain {node}'",
+                "has failed, or with 'hasys maintenance on {node} --evacuate'",
                 node=node,
                 group=objects.name,
             )

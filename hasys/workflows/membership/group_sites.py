@@ -175,7 +175,7 @@ def _check_address(group: str, node: SiteNode, left: Sequence[str], *, is_needed
             msg(
                 "group_sites.address_required",
                 "{node} is outside the network of {address}; choose an unused address in its own network, and run "
-                "'hasys member include {node} {group} --site-address {site}=ADDRESS/PREFIX'",
+                "'hasys node include {node} {group} --site-address {site}=ADDRESS/PREFIX'",
                 node=node.name,
                 address=node.address or left[0],
                 group=group,
@@ -204,7 +204,7 @@ def check_has_addresses(objects: GroupObjects, site: str, site_addresses: Sequen
 def _explain_manual_setup(group: str, node: str) -> str:
     return msg(
         "member_workflow.first_node_at_site",
-        "group {group} has no node at the site of {node} yet; see 'hasys docs disaster-recovery'",
+        "group {group} has no node at the site of {node} yet; see 'hasys help disaster-recovery'",
         group=group,
         node=node,
     )

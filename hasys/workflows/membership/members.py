@@ -84,8 +84,7 @@ def _unknown_outcome_advice(name: str, directory: Path) -> str:
     """
     return msg(
         "member_workflow.directory_kept",
-        "{directory} was kept; use it if 'hasys member list' shows {node}, otherwise remove it and run the "
-        "command again",
+        "{directory} was kept; use it if 'hasys node list' shows {node}, otherwise remove it and run the command again",
         directory=directory,
         node=name,
     )
@@ -121,7 +120,7 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
         raise Refused(
             msg(
                 "member_workflow.two_node_policy",
-                "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys "
+                "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys node "
                 "uninstall' on each",
                 policy=policy,
             )
@@ -130,7 +129,7 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
         raise Refused(
             msg(
                 "member_workflow.only_server",
-                "{node} is the only server; to remove the cluster, run 'hasys uninstall' on each member",
+                "{node} is the only server; to remove the cluster, run 'hasys node uninstall' on each member",
                 node=name,
             )
         )
@@ -220,8 +219,8 @@ async def _wait_until_started_elsewhere(client: Client, node: str, groups: Colle
     raise (Refused if failed else TimedOut)(
         msg(
             "member_workflow.not_started_elsewhere",
-            "group {group} has not started on another node, so {node} remains a member: {reason}; fix this "
-            "before you run the command again, or run 'hasys undrain {node}'",
+            "group {group} has not started on another node, so {node} remains a member: {reason}; fix this before "
+            "you run the command again, or run 'hasys maintenance off {node} --evacuate'",
             group=view.name,
             node=node,
             reason=get_prose(view, "reason") or view.phase,
@@ -304,7 +303,7 @@ async def _remove_from_fencing(client: Client, name: str, successor: str, on_pro
             on_progress(
                 msg(
                     "member_workflow.fencing_deleted",
-                    "deleted Fencing/{node}; a new server needs a Fencing object of its own ('hasys docs fencing')",
+                    "deleted Fencing/{node}; a new server needs a Fencing object of its own ('hasys help fencing')",
                     node=name,
                 )
             )

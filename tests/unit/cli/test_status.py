@@ -233,3 +233,15 @@ def test_long_failover_bound_is_rounded_and_explained(hasys: Run, cluster: FakeC
     output = hasys("status").stdout
     assert ("10m7s" in output, has_message(output, "status_view.bound_note")) == (True, True)
     assert json.loads(hasys("status", "-o", "json").stdout)["groups"][0]["failoverBound"] == "606.201s"
+
+
+def test_maintenance_status_and_doctor_answer_without_a_majority(
+    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.view = contract_view()
+    cluster.view.cluster.quorum = False
+    monkeypatch.setattr(cluster, "list", listing := Mock(wraps=cluster.list))
+    assert hasys("maintenance", "status").exit_code == 0
+    listing.assert_called_once_with("Node", stale=True)
+    result = hasys("doctor", "web")
+    assert (result.exit_code, has_message(result.stdout, "status_view.no_quorum_leases_expire")) == (1, True)
