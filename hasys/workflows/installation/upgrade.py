@@ -100,8 +100,8 @@ def check_same_storage(stored: StoredGroup, values: Mapping[str, str]) -> None:
         raise Refused(
             msg(
                 "module_install.storage_changed",
-                "the storage type of {group} cannot change, because its data would not move; run "
-                "'hasys unprotect {group}', then protect the service again with the new type",
+                "the storage type of {group} cannot change, because its data would not move; see "
+                "'hasys help databases' for how to move the files and protect the service again",
                 group=stored.group.metadata.name,
             )
         )
