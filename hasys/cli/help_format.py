@@ -42,7 +42,7 @@ class _ContextWithExamples(click.Context):
         if not is_korean_selected(sys.stdout, os.environ):
             return ""
         korean = korean_catalog().translate_label
-        if all(korean(paragraph) == paragraph for paragraph in paragraphs):
+        if korean(paragraphs[0]) == paragraphs[0]:
             return ""
         formatter = self.make_formatter()
         self.command.format_usage(self, formatter)
@@ -54,15 +54,23 @@ class _ContextWithExamples(click.Context):
                     text = korean(option.help or "") + record[1].removeprefix(option.help or "")
                     formatter.write(f"  {record[0]}\n")
                     formatter.write("".join(f"      {line}\n" for line in wrap_text(text, formatter.width - 6)))
-        if isinstance(self.command, click.Group):
-            rows = [(name, korean(each.get_short_help_str(limit=80))) for name, each in self.command.commands.items()]
-            write_rows(formatter, msg("help_section.commands", "Commands"), rows, max(map(len, self.command.commands)))
+        if summaries := summaries_of(self):
+            rows = [(name, korean(summary)) for name, summary in summaries.items()]
+            write_rows(formatter, msg("help_section.commands", "Commands"), rows, max(map(len, summaries)))
         return formatter.getvalue().rstrip("\n")
 
 
 def paragraphs_of(command: click.Command) -> list[str]:
     """Return the paragraphs of a command's help, each on one line, as they appear among the catalog's labels."""
     return [" ".join(paragraph.replace("\b", "").split()) for paragraph in (command.help or "").split("\n\n")]
+
+
+def summaries_of(ctx: click.Context) -> dict[str, str]:
+    """Return the first sentence of the help of each visible subcommand."""
+    if not isinstance(group := ctx.command, click.Group):
+        return {}
+    commands = {name: group.get_command(ctx, name) for name in group.list_commands(ctx)}
+    return {name: each.get_short_help_str(limit=120) for name, each in commands.items() if each and not each.hidden}
 
 
 def _path_of(ctx: click.Context) -> str:

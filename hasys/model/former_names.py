@@ -88,8 +88,9 @@ def with_former_words(arguments: Iterable[str]) -> set[str]:
 
 def respell_command_line(line: str) -> str:
     """Return a stored command line, which begins with ``hasys``, in the spelling that users know from the help."""
-    if not line.startswith("hasys "):
+    program, _, arguments = line.partition(" ")
+    if program != "hasys":
         return line
     quoted_or_flag = r"""'[^']*'|"[^"]*"| -- .*|(?<= )--[a-z-]+"""
-    line = re.sub(quoted_or_flag, lambda match: FORMER_FLAGS.get(match[0], match[0]), line)
-    return f"hasys {current_spelling(line.removeprefix('hasys '))}"
+    arguments = re.sub(quoted_or_flag, lambda match: FORMER_FLAGS.get(match[0], match[0]), arguments)
+    return f"hasys {current_spelling(arguments)}"

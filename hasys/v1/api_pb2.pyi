@@ -193,7 +193,7 @@ Global___DescribeNodeResponse: _TypeAlias = DescribeNodeResponse  # noqa: Y015
 
 @_typing.final
 class RollingView(_message.Message):
-    """Describes the progress of `hasys rolling`."""
+    """Describes the progress of `hasys cluster patch`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -365,7 +365,7 @@ class Task(_message.Message):
     FILES_FIELD_NUMBER: _builtins.int
     JOIN_COMMAND_FIELD_NUMBER: _builtins.int
     id: _builtins.str
-    """Also the code for `hasys approve`."""
+    """Also the code for `hasys manager approve`."""
     node: _builtins.str
     actor: _builtins.str
     """The requester, such as "kim via office"."""
@@ -3022,7 +3022,7 @@ class GroupView(_message.Message):
 
     @_builtins.property
     def adoption(self) -> Global___AdoptionView:
-        """Present if "hasys adopt" created the group."""
+        """Present if "hasys protect --from" created the group."""
 
     def __init__(
         self,
@@ -5428,7 +5428,7 @@ class BackupHeader(_message.Message):
     def time(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
     def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackupFile]:
-        """The keys and settings that `hasys backup` adds from its own machine. A server never sends any."""
+        """The keys and settings that `hasys cluster backup` adds from its own machine. A server never sends any."""
 
     def __init__(
         self,

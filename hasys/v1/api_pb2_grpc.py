@@ -1375,7 +1375,7 @@ class NodesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Describe(self, request, context):
-        """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there.
+        """Returns the machine's certificate dates, and the progress of the last `hasys cluster patch` that was started there.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -453,7 +453,7 @@ class NodesStub:
     CA key responds, and only to a web manager or to a certificate that was issued to renew itself.
     """
     Describe: _grpc.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]
-    """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
+    """Returns the machine's certificate dates, and the progress of the last `hasys cluster patch` that was started there."""
     ListOcfAgents: _grpc.UnaryUnaryMultiCallable[_api_pb2.ListOcfAgentsRequest, _api_pb2.ListOcfAgentsResponse]
     """Lists the OCF resource agents that are installed on the machine. It runs none of them."""
     DescribeOcfAgent: _grpc.UnaryUnaryMultiCallable[_api_pb2.DescribeOcfAgentRequest, _api_pb2.DescribeOcfAgentResponse]
@@ -487,7 +487,7 @@ class NodesAsyncStub(NodesStub):
     CA key responds, and only to a web manager or to a certificate that was issued to renew itself.
     """
     Describe: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]  # type: ignore[assignment]
-    """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
+    """Returns the machine's certificate dates, and the progress of the last `hasys cluster patch` that was started there."""
     ListOcfAgents: _aio.UnaryUnaryMultiCallable[_api_pb2.ListOcfAgentsRequest, _api_pb2.ListOcfAgentsResponse]  # type: ignore[assignment]
     """Lists the OCF resource agents that are installed on the machine. It runs none of them."""
     DescribeOcfAgent: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeOcfAgentRequest, _api_pb2.DescribeOcfAgentResponse]  # type: ignore[assignment]
@@ -554,7 +554,7 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
         request: _api_pb2.DescribeNodeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.DescribeNodeResponse, _abc.Awaitable[_api_pb2.DescribeNodeResponse]]:
-        """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
+        """Returns the machine's certificate dates, and the progress of the last `hasys cluster patch` that was started there."""
 
     @_abc_1.abstractmethod
     def ListOcfAgents(

@@ -1327,7 +1327,7 @@ class GroupStatus(_message.Message):
 
     @_builtins.property
     def adoption(self) -> Global___Adoption:
-        """Present if "hasys adopt" created the group."""
+        """Present if "hasys protect --from" created the group."""
 
     @_builtins.property
     def comparison(self) -> Global___Comparison:
@@ -4290,7 +4290,7 @@ class ReplicatedDirectorySpec(_message.Message):
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def compare_every(self) -> _duration_pb2.Duration:
-        """All replicas are compared byte by byte after this much time in use. With 0s, only "hasys directory compare" compares them."""
+        """All replicas are compared byte by byte after this much time in use. With 0s, only "hasys data verify" compares them."""
 
     @_builtins.property
     def compare_hours(self) -> Global___WeeklyHours:

@@ -48,6 +48,7 @@ from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore, upgrade
 from hasys.workflows.protection import proof
+from hasys.workflows.rolling import runner as rolling_runner
 
 
 @pytest.mark.parametrize(
@@ -153,6 +154,7 @@ def test_drop_in_names_its_group_in_the_form_that_its_removal_recognizes() -> No
 def test_stored_names_of_unfinished_commands_are_still_recognized() -> None:
     assert GROUP_CHANGE == "hasys protect --group"
     assert REPLACEMENT == "hasys member replace"
+    assert rolling_runner._REASON == "hasys rolling"
     assert proof._REASON == "proof of protection"
     assert restore._REASON == "hasys postgresql restore"
     assert upgrade._ROLLBACK_COMMAND == "hasys postgresql upgrade --rollback"

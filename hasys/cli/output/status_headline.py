@@ -34,7 +34,7 @@ def list_headlines(status: api.StatusResponse) -> Iterator[str]:
     if causes:
         yield msg("headline.problem", "Problem: {cause}.", cause=join_texts("; ", causes))
     if down and status.cluster.quorum:
-        yield msg("headline.down", "Out of service: {names}.", names=_format_names(down))
+        yield msg("headline.down", "Failed or blocked: {names}.", names=_format_names(down))
     elif down:
         yield msg("headline.unknown", "Not known to be in service: {names}.", names=_format_names(down))
     serving = [group.name for group in status.groups if group.phase in ("Running", "Degraded")]

@@ -10,7 +10,8 @@ import pytest
 
 from hasys.cli import witness
 from hasys.cli.examples import EXAMPLES
-from hasys.cli.help_format import wrap_example
+from hasys.cli.help_format import paragraphs_of, summaries_of, wrap_example
+from hasys.util.i18n import korean_catalog
 from tests.support.cli.command_parsing import usage_errors
 from tests.support.cli.fixtures import Run
 from tools.command_reference import walk_commands
@@ -70,3 +71,22 @@ def test_overview_begins_with_first_steps_and_ends_with_manual(
 )
 def test_other_ways_to_protect_a_service_point_to_the_recommended_one(hasys: Run, command: str) -> None:
     assert "'hasys protect'" in " ".join(hasys(*command.split(), "--help").stdout.split())
+
+
+EVERYDAY_COMMANDS = (
+    "init, join, protect, unprotect, status, start, stop, restart, switchover, recover, maintenance, maintenance on, "
+    "maintenance off, config show, config set, config unset, cluster patch, cluster policy set, node add, "
+    "node replace, node leave, node uninstall, data backup, data restore, manager install, help"
+)
+
+
+@pytest.mark.parametrize("command", EVERYDAY_COMMANDS.split(", "))
+def test_help_of_everyday_command_is_in_korean(hasys: Run, monkeypatch: pytest.MonkeyPatch, command: str) -> None:
+    ctx = next(ctx for ctx in walk_commands() if ctx.command_path == f"hasys {command}")
+    options = [each for each in ctx.command.params if isinstance(each, click.Option) and not each.hidden]
+    texts = [*paragraphs_of(ctx.command), *summaries_of(ctx).values(), *(each.help for each in options if each.help)]
+    korean = korean_catalog().translate_label
+    assert [text for text in texts if korean(text) == text] == [], "add or correct these labels in ko.po"
+    monkeypatch.setenv("HASYS_LANG", "ko")
+    shown = "".join(hasys(*command.split(), "--help").stdout.split())
+    assert [text for text in texts if "".join(korean(text).split()) not in shown] == []
