@@ -145,7 +145,7 @@ def _finish_task(tab: Page, rights: Rights = ADMINISTRATOR) -> Locator:
 @pytest.mark.parametrize(
     "site", [{"has_witness": False, "ceiling": each} for each in ("admin", "operator")], indirect=True
 )
-def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Site, tab: Page) -> None:
+def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Site, tab: Page, tmp_path: Path) -> None:
     n2, approvals = site.lab.machines["n2"], []
 
     def approve(command: str) -> None:
@@ -163,7 +163,7 @@ def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Sit
     wait_for(tab, "ko", reboot, rights)
     reboot.check()
     tab.get_by_label(page_text("ko", "nodeSettings.field_commonStart_command")).fill("/bin/echo '시작 1'")
-    tab.screenshot(path="/tmp/settings_page.png", full_page=True)
+    tab.screenshot(path=tmp_path / "node-settings.png", full_page=True)
     click(tab, "ko", "nodeSettings.save")
     wait_for(tab, "ko", tab.locator("[data-task-state=Succeeded], [data-task-state=Failed]"), rights)
     for node in ("n1", "n2"):

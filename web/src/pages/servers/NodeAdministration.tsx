@@ -8,7 +8,7 @@ import { useI18n } from '../../i18n/format'
 import { isNodeRunning } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { type TaskSpec, useTasks } from '../../state/tasks'
-import { clusterPath } from '../../state/url'
+import { clusterPath, clusterSettingsPath } from '../../state/url'
 import { useAdminServer, useNodeDetails } from './hooks'
 import { Bullets, Failure } from './parts'
 import { joinPath, replaceNodePath } from './paths'
@@ -67,6 +67,13 @@ export default function NodeAdministration({ cluster, node }: { cluster: Cluster
           />
         )}
         <div className="row wrap">
+          <Button
+            component={Link}
+            href={`${clusterSettingsPath(cluster.id)}?tab=nodes&node=${name}`}
+            variant="default"
+          >
+            {t('settings.tab_nodes')}
+          </Button>
           {details &&
             jobs.map((job) => (
               <Button key={job.title} variant="default" disabled={!job.node} onClick={() => task.mutate(job)}>

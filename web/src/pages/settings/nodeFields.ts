@@ -12,6 +12,9 @@ export interface Field {
   needs?: string
 }
 
+/** An empty command would switch the reboot off, although its box is checked. */
+const DEFAULT_REBOOT = 'systemctl reboot'
+
 const details = (needs: string, ...keys: string[]): Field[] => keys.map((key) => ({ key, needs }))
 
 export const SECTIONS: Record<string, Field[]> = {
@@ -74,5 +77,5 @@ export function listAssignments(stored: Values, edits: Values): string[] {
   return Object.values(SECTIONS)
     .flat()
     .filter((field) => isShown(field, values) && values[field.key] !== stored[field.key])
-    .map(({ key }) => `${key}=${values[key]?.trim()}`)
+    .map(({ key }) => `${key}=${values[key]?.trim() || (key === 'reboot.command' ? DEFAULT_REBOOT : '')}`)
 }
