@@ -8,7 +8,7 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.e2e.manual.images import Images
-from tests.e2e.manual.prose import read_block, run_inline
+from tests.e2e.manual.prose import run_inline
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import ADDRESSES, WAIT_SECONDS, Servers
 from tests.e2e.manual.web_cluster import WEB, WEB_SERVER_PID, reset_web, web_cluster
@@ -43,13 +43,6 @@ def servers(cluster: Servers) -> Servers:
     return reset_web(cluster)
 
 
-def set_telemetry(servers: Servers, member: str, section: str) -> None:
-    """Replace the ``telemetry`` section, which is the last one in the member's node.yaml."""
-    path = f"/etc/hasys/shop/{member}/node.yaml"
-    others = servers[member].run(f"sed '/^telemetry:/,$d' {path}").output.rstrip()
-    servers.write(member, path, f"{others}\n{section}")
-
-
 @pytest.mark.page(
     "advanced/monitoring.md",
     "View the timeline of a failover",
@@ -69,8 +62,6 @@ def test_monitoring(servers: Servers, page: Reader, tmp_path: Path) -> None:
     run_inline(page, "n1# head -c 100 web.svg", "<svg")
 
     web_server = servers["n2"].run(f"echo {WEB_SERVER_PID}")
-    for member in ("n1", "n2", "w"):
-        set_telemetry(servers, member, read_block(MONITORING, "prometheus:").replace("192.0.2.11", ADDRESSES[member]))
     page.run_through("curl")
     for member in ("n1", "n2", "w"):
         servers.wait_page(f"http://{ADDRESSES[member]}:7414/metrics", "\nhasys_up 1")
@@ -81,17 +72,14 @@ def test_monitoring(servers: Servers, page: Reader, tmp_path: Path) -> None:
     received = tmp_path / "received"
     with received.open("wb") as log:
         servers.lab.client.spawn(sys.executable, "-c", COLLECTOR, output=log.fileno())
-    set_telemetry(servers, "n1", read_block(MONITORING, "otlp:"))
-    page.run_through("systemctl restart")
+    page.run_through("telemetry.otlp")
     until(lambda: "hasys_up" in received.read_text(), WAIT_SECONDS, "metrics at the collector", every=0.5)
     run_inline(page, "n1# hasys switchover web --to n1")
     until(lambda: "TraceService" in received.read_text(), WAIT_SECONDS, "a trace at the collector", every=0.5)
 
-    for member in ("n1", "n2", "w"):
-        set_telemetry(servers, member, "")
     page.run_rest()
     for member in ("n1", "n2", "w"):
-        run_inline(page, f"{member}# systemctl is-active hasys-shop-{member}-telemetry", "inactive", status=3)
+        run_inline(page, f"{member}# systemctl show -p ActiveState hasys-shop-{member}-telemetry", "inactive")
     assert servers.get(WEB) == "Hello from n1"
 
 

@@ -169,12 +169,10 @@ def test_drbd(servers: GuestServers, page: Reader) -> None:
 def test_watchdog(servers: GuestServers, page: Reader) -> None:
     n1 = servers["n1"]
     servers.create_web()
-    page.run_through("systemctl restart")
-    servers.wait_page(WEB, "Hello from n2")
-    servers.wait_redundant("web", "w")
+    page.run_through("hasys config set")
+    assert servers.wait_redundant("web", "w")["active"] == "n1"
     page.run_through("hasys status")
 
-    servers["n1"].run("hasys switchover web --to n1")
     print(servers["w"].run("hasys status").output)
     n1.run("systemctl stop --no-block hasys-shop-n1-guard")
     until(lambda: "softdog: Initiating system reboot" in n1.console(), SLOW_TIMEOUT, "the reset of n1", every=0.2)
@@ -187,5 +185,5 @@ def test_watchdog(servers: GuestServers, page: Reader) -> None:
 
     page.run_rest()
     servers.wait_success("w", "hasys status | grep -E '^n1 +Voter +Ready.* armed '")
-    assert "did not stop" not in n1.run("dmesg").output, "the restart has disarmed the watchdog"
+    assert "did not stop" not in n1.run("dmesg").output, "the guard has disarmed the watchdog"
     servers["n1"].run("hasys delete group web")
