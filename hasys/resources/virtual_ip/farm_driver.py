@@ -48,8 +48,8 @@ class FarmSettings:
     """The seed of the hash that maps each client to a bucket."""
     sticky: bool = False
     """Whether the hash uses only the client's address, and not its port."""
-    probing_nodes: Callable[[], Collection[str]] = lambda: ()
-    """Return the other nodes whose status shows that they send probes. See :func:`is_sending_probes`."""
+    probing_nodes: Callable[[str], Collection[str]] = lambda address: ()
+    """Return the other nodes whose status shows that they probe an address. See :func:`is_sending_probes`."""
     sticky_ports: tuple[int, ...] = ()
     """The ports, in ascending order, that are sticky although the farm is not."""
 
@@ -237,7 +237,7 @@ class FarmInstanceIP(Driver):
         except OSError:  # The interface is going away. A link event follows.
             self._close_probe()
             return ""
-        others = sorted({*self._farm.probing_nodes()} - {self.context.instance.node})
+        others = sorted({*self._farm.probing_nodes(self.desired.address)} - {self.context.instance.node})
         # The relay node receives client traffic at its own MAC address, so it does not need multicast.
         is_relay = self.spec.way_in == pb.Relay and any(
             assigned.interface == self.interface for assigned in self._addresses.assignments(self.desired.address)

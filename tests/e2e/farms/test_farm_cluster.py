@@ -91,6 +91,16 @@ def test_farm_recovers_from_removed_addresses_and_recreated_interface(lab: Lab, 
 
 
 @pytest.mark.usefixtures("two_may_run")
+def test_address_of_a_serving_farm_changes(lab: Lab, cluster: Cluster) -> None:
+    cluster.hasys("config", "set", "web", "farm.drain=1s")
+    for old, new in ((VIP, "10.77.0.111"), ("10.77.0.111", VIP)):
+        cluster.hasys("config", "set", "web", f"address={new}", "--timeout=30s", timeout=100)
+        for node in NODES:
+            assert {old, new} & set(re.findall(r"[\d.]+", lab.machines[node].run("ip", "-o", "address"))) == {new}
+    wait_served_by(lab, {*NODES}, 30)
+
+
+@pytest.mark.usefixtures("two_may_run")
 def test_farm_recovers_when_all_nodes_boot_at_once(lab: Lab, cluster: Cluster) -> None:
     for node in NODES:
         lab.power_off(node)

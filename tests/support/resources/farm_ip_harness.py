@@ -39,7 +39,7 @@ class InstanceHarness:
         )
         self.spec = pb.VirtualIPSpec(address="10.0.0.9/24", interface=pb.Interface(name="eth0"), way_in=way_in)
         self.driver = FarmInstanceIP(
-            self.context, self.spec, self.addresses, FarmSettings(7, True, lambda: self.probing_nodes)
+            self.context, self.spec, self.addresses, FarmSettings(7, True, lambda _: self.probing_nodes)
         )
 
     @property
