@@ -30,7 +30,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused, Unreached
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests, delete_objects, fetch_stored_objects
-from hasys.workflows.manifests.dropped_settings import find_dropped_settings
+from hasys.workflows.manifests.dropped_settings import DroppedSettings, find_dropped_settings
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings
@@ -114,7 +114,7 @@ def apply(
     try:
         dropped = run_with_client(request.find_dropped_settings)
         if output == "json":
-            request = replace(request, warnings=dropped)
+            request = replace(request, warnings=dropped.warnings)
         else:
             confirm_dropped_settings(dropped, may_ask=not (yes or dry_run or "-" in request.files))
         run_with_client(request.run_with_json_output if output == "json" else request.run_with_text_output)
@@ -129,11 +129,15 @@ def apply(
         raise Unreached(concat(error, "; ", hint)) from None
 
 
-def confirm_dropped_settings(warnings: Sequence[str], *, may_ask: bool = True) -> None:
+def confirm_dropped_settings(dropped: DroppedSettings, *, may_ask: bool = True) -> None:
     """Print the warnings. If a person is watching, raise ``Abort`` unless that person confirms."""
-    for line in warnings:
+    for line in dropped.warnings:
         warn(line)
-    if warnings and may_ask and all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
+    if (
+        dropped.needs_confirmation
+        and may_ask
+        and all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+    ):
         click.confirm(translate(msg("cli_apply.confirm_drop", "Drop these settings?"), err=True), abort=True, err=True)
 
 
@@ -209,7 +213,7 @@ class ApplyRequest:
     warnings: Sequence[str] = ()
     """Further warnings for the JSON output."""
 
-    async def find_dropped_settings(self, cluster: ClusterClient) -> list[str]:
+    async def find_dropped_settings(self, cluster: ClusterClient) -> DroppedSettings:
         """Return the warnings about recorded settings that the manifests omit."""
         kinds = {Ref(ref.kind, "", "") for ref in self._desired_objects() if ref.group or ref.kind == "Group"}
         return find_dropped_settings(self.manifests.objects, await fetch_stored_objects(cluster, kinds))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 
 from hasys.api.schema import field_paths
 from hasys.api.schema.group_backups import with_stored_settings
@@ -11,29 +12,35 @@ from hasys.model.coded_messages import msg
 from hasys.model.service_protection import BOOT_UNITS_LABEL
 from hasys.v1 import objects_pb2 as pb
 
-_RECORDED_KEYS = (
-    "module.name", "module.answers.", field_paths.DISPLAY_NAME, "labels.hasys.", f"labels.{BOOT_UNITS_LABEL}",
-    "localPaths", "localUnits",
-)  # fmt: skip
+_RECORDED_KEYS = ("module.name", "module.answers.", f"labels.{BOOT_UNITS_LABEL}", "localPaths", "localUnits")
+_WATCHED_KEYS = (*_RECORDED_KEYS, field_paths.DISPLAY_NAME, "labels.hasys.")
 _STOP_TIMEOUT = "failover.stopTimeout"
 
 
-def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.Object]) -> list[str]:
+@dataclass(slots=True)
+class DroppedSettings:
+    warnings: list[str] = field(default_factory=list)
+    needs_confirmation: bool = False
+    """False if each of the settings could also come from an earlier version of the user's own manifest."""
+
+
+def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.Object]) -> DroppedSettings:
     """Return a warning for each object that omits such a setting. One that states another value needs none."""
-    warnings = []
+    result = DroppedSettings()
     for obj in objects:
         if (old := stored.get(ref := ref_of(obj))) is None:
             continue
         dropped = [
             change
             for change in field_paths.list_changes(old, with_stored_settings(obj, old))
-            if (change.key.startswith(_RECORDED_KEYS) and not change.new)
+            if (change.key.startswith(_WATCHED_KEYS) and not change.new)
             or (change.key == _STOP_TIMEOUT and not obj.group.spec.failover.HasField("stop_timeout"))
         ]
         # An answer can be a secret.
         names = ("module.answers" if c.key.startswith("module.answers.") else f"{c.key}={c.old}" for c in dropped)
         if dropped:
-            warnings.append(
+            result.needs_confirmation |= any(change.key.startswith(_RECORDED_KEYS) for change in dropped)
+            result.warnings.append(
                 msg(
                     "apply_workflow.drops_settings",
                     "warning: the manifest replaces all of {ref}, and drops these settings: {names}\nTo change one "
@@ -43,4 +50,4 @@ def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.
                     names=", ".join(dict.fromkeys(names)),
                 )
             )
-    return warnings
+    return result
