@@ -6,12 +6,13 @@ import json
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.render import manifest_of
+from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.v1 import api_pb2 as api
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
 from tests.support.messages import has_message
@@ -57,6 +58,12 @@ def test_one_field_changes_and_the_others_stay(cluster: SimulatedCluster) -> Non
     assert has_message(run(cluster, "config set db failover.mode=manual"), "config.effect_none")
     assert show(cluster, "db") == before | {"failover.mode": "Manual"}
     assert has_message(run(cluster, "config set db failover.mode=Manual"), "config.unchanged")
+
+
+def test_editor_may_record_a_changed_field(cluster: SimulatedCluster) -> None:
+    (before,) = cluster.machine.list("Group")
+    run(cluster, "config set db failover.mode=Manual")
+    assert list(check_editor_changes(cluster.machine.list("Group")[0], before, Mock(), ())) == []
 
 
 def test_upgrade_keeps_a_changed_field_until_it_is_unset(cluster: SimulatedCluster) -> None:
@@ -119,7 +126,8 @@ def test_mistakes_are_explained_and_change_nothing(cluster: SimulatedCluster) ->
         "db failover.mode=Never": "Auto, Manual",
         "db failover.stopTimeout=9h": "stopTimeout",
         "db failover={": "failover",
-        "db nodes=n1,n9": "n9",
+        "db nodes=n1": "hasys node include",
+        "db folder=/srv/empty": "hasys unprotect db",
         "db module.name=redis": "module.name",
         "db port=many": "port",
         "db port": "KEY=VALUE",
@@ -134,6 +142,19 @@ def test_mistakes_are_explained_and_change_nothing(cluster: SimulatedCluster) ->
         assert process.exit_status in (1, 2), arguments
         assert hint in process.terminal.getvalue()
     assert stored(cluster) == before
+
+
+def test_apply_asks_on_a_terminal_unless_it_is_told_not_to(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = stored(cluster)
+    apply(cluster, "Group", "name: db", "nodes: [{name: n1}, {name: n2}]", "--dry-run")
+    monkeypatch.setattr("hasys.cli.commands.apply.sys", Mock())  # Every stream claims to be a terminal.
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda prompt: "n")
+    assert cluster.run("apply", "m.yaml").exit_status != 0
+    assert stored(cluster) == before
+    run(cluster, "apply m.yaml --yes")
+    assert stored(cluster) != before
 
 
 def test_apply_warns_before_it_drops_the_record_of_protect(cluster: SimulatedCluster) -> None:

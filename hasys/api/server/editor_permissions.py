@@ -25,6 +25,7 @@ EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
     "Group": (
         "mode", "nodes", "network", "failover.mode", "failover.stopTimeout", "failover.limit", "failover.failback",
         "failover.gates", "farm", "needs",
+        "module.answers.module.overrides",  # It only names the stored values that an upgrade keeps.
     ),
     **{kind.name: (*kind.editable, "after", "onStartFailure") for kind in RESOURCES.values()},
     "Monitor": (

@@ -246,6 +246,10 @@ def _describe_effects(plan: AddressPlan, group: pb.Group, bound: Sequence[str], 
             )
         )
     plan.effects += [describe_restart(programs)] if plan.may_restart else restarts or [NO_RESTART]
+    if ip_interface(plan.spec.address).ip not in ip_interface(plan.old).network:
+        plan.effects.append(msg("config.effect_network", "The lists of allowed client networks are not changed."))
+    if group.spec.mode == pb.GroupSpec.Farm:
+        plan.effects.append(msg("config.effect_farm", "The farm changes one node at a time, which can take minutes."))
     resources = filter(None, map(unwrap_resource, plan.before.values()))
     if any(resource_kind(resource).may_publish_node_address for resource in resources):
         plan.effects.append(msg("config.effect_dns", "The group's DNS names follow within 30 seconds and their TTL."))

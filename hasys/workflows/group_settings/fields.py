@@ -46,6 +46,16 @@ def change_fields(obj: pb.Object, group: pb.Group | None, values: Mapping[str, s
             record_override(owner.group, ref, key, is_set=text is not None)
             if text is None and (defined := _render_from_module(group).get(ref)) is not None:
                 field_paths.copy_field(defined, changed, key)
+    if {node.name for node in changed.group.spec.nodes} != {node.name for node in obj.group.spec.nodes}:
+        raise Refused(  # A new node needs the software, and one that leaves may have the only current data.
+            msg(
+                "config.nodes_order_only",
+                "nodes: only the order of {names} can be changed here; to add a node, run 'hasys node include NODE "
+                "{group}', and to remove one, see 'hasys node remove --help'",
+                names=", ".join(node.name for node in obj.group.spec.nodes),
+                group=ref.name,
+            )
+        )
     return [changed] if owner is changed or group in (None, owner.group) else [changed, owner]
 
 
@@ -69,10 +79,6 @@ def describe_disruptions(
         fill_defaults(obj)
         if (old := stored.get(ref := ref_of(obj))) is not None and interrupts_clients(old, obj):
             effects.append(describe_restart([ref.name]))
-        elif obj.HasField("group") and all(node.name != active for node in obj.group.spec.nodes):
-            effects.append(
-                msg("config.effect_move", "{group} will move away from {node}.", group=ref.name, node=active)
-            )
         elif old is not None and _may_move(old.group.spec, obj.group.spec):
             effects.append(msg("config.effect_may_move", "This can move a group to another node."))
     return effects

@@ -40,6 +40,8 @@ from hasys.workflows.manifests.warnings import find_warnings
 from hasys.workflows.wait import wait_until_running
 
 ADDRESS = "address"
+_FIXED_ANSWERS = ("unit", "folder", "data", "device", "resource", "cluster")
+"""The answers that say which service this is, and where its data is."""
 _SECRET_KEY = re.compile(r"(pass(wd|word|phrase)?|secret|token)$", re.IGNORECASE)
 
 
@@ -164,6 +166,16 @@ def _change_answers(
     for key, text in values.items():
         key, answer = terms.api_answer(module, key, text or "")
         explicit[key] = defaults.get(key, "") if text is None else answer
+        if key in _FIXED_ANSWERS and explicit[key] != saved.get(key, explicit[key]):
+            raise Refused(
+                msg(
+                    "config.fixed_answer",
+                    "{key} selects the service or its data, and cannot be changed; run 'hasys unprotect {group}', "
+                    "and protect the service again",
+                    key=terms.standard_answer(module, key)[0],
+                    group=name,
+                )
+            )
     with redirect_stdout(sys.stderr):  # The notes about detected values must not precede the JSON.
         answers = parameters.resolve_values(definition, explicit, saved, name, interactive=False)
 
