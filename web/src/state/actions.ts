@@ -97,8 +97,8 @@ export function getGroupActions(view: GroupView, members?: ReadonlyMap<string, N
 const PROGRAM_KINDS = /^(Application|Command|Database|OcfResource|Pooler|PostgreSQL|Share|SystemdUnit)$/
 
 function listRestartable(view: GroupView): string[] {
-  const isServing = view.active && ['Running', 'Degraded'].includes(view.phase)
-  if (!isServing || view.seats.length || view.maintenance || isInHandover(view)) return []
+  const isHeld = view.active && ['Running', 'Degraded', 'Failed', 'Blocked'].includes(view.phase)
+  if (!isHeld || view.seats.length || view.maintenance || isInHandover(view)) return []
   return view.resources.filter(({ kind }) => PROGRAM_KINDS.test(kind)).map(({ name }) => name)
 }
 
