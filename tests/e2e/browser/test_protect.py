@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import threading
@@ -14,6 +15,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
 from hasys.lab import booted
+from hasys.lab.cluster import CommandFailed
 from hasys.lab.played import missing_packages
 from hasys.lab.playground import Playground
 from hasys.lab.shell import LabError, until
@@ -134,6 +136,77 @@ def test_mariadb_keeps_its_data_through_protection_a_module_change_and_removal(
         servers.hasys("switchover", group, "--to", "n2", timeout=90)
         protecting.unprotect_service(page, "ko", group)
     assert query(servers, servers.machine("n2").address(), "do 0") == ["keyboard", "mouse"]
+
+
+def test_protected_mariadb_restarts_and_changes_its_address(browser: Browser, servers: Cluster) -> None:
+    def hasys(command: str) -> str:
+        print(command, output := servers.hasys(*command.split(), timeout=200), sep="\n")
+        return output
+
+    def server_pid() -> str:
+        return shell(servers, "n1", "systemctl show -P MainPID mariadb")
+
+    def list_warnings() -> list[str]:
+        events = json.loads(servers.hasys("get", "events", "-g", "crm", "-o", "json"))["items"]
+        return sorted(event["message"] for event in events if event["type"] != "Normal")
+
+    def bind_to(address: str) -> None:
+        shell(servers, "n1", f"sed -i 's/^bind-address.*/bind-address = {address}/' /etc/mysql/*/50-server.cnf")
+
+    if missing_packages(["mariadb-server"]):
+        pytest.skip("needs mariadb-server: make deep")
+    for node in servers.nodes:
+        for directory in ("/var/lib/mysql", "/etc/mysql"):
+            booted.disk_at(servers.machine(node), directory)
+    shell(servers, "n1", EXISTING_SERVER)
+    protect = f"protect mariadb --group crm --address {ADDRESS} --proof none --yes"
+    servers.machine("n1").run(*servers.command(*protect.split()), timeout=240)
+    servers.wait_redundant("crm", timeout=90)
+    second, third = "10.77.0.110", "10.77.0.111"
+    watch = servers.lab.watch([ADDRESS, second, third], ["n1", "n2"])
+    pids, warnings, epoch = {server_pid()}, list_warnings(), servers.group("crm")["epoch"]
+    with open_manager(browser, servers, "ko") as page:
+        visit(page, "/clusters/demo/groups/crm")
+        for key in ("action.restartGroup", "action.restartProgram"):
+            if key == "action.restartGroup":
+                click(page.get_by_role("main"), "ko", "action.more")
+                page.get_by_role("menuitem", name=page_text("ko", key), exact=True).click()
+            else:
+                page.locator("button[aria-pressed]").filter(has_text="crm-server").click()
+                click(page, "ko", key)
+            click(dialog := page.get_by_role("dialog"), "ko", key)
+            expect(dialog.get_by_text(page_text("ko", "action.done"), exact=True)).to_be_visible(timeout=90_000)
+            dialog.get_by_role("button", name=page_text("ko", "action.close")).last.click()
+            pids.add(server_pid())
+        visit(page, "/clusters/demo/groups/crm/settings")
+        click(page, "ko", "address.change")
+        page.get_by_label(page_text("ko", "address.new")).fill(second)
+        click(page, "ko", "address.check")
+        expect(dialog.get_by_role("status")).to_contain_text(f"{ADDRESS}/24 -> {second}/24", timeout=90_000)
+        click(dialog, "ko", "address.change")
+        finish_task(page, "ko")
+        expect(page.get_by_text(f"{second}/24", exact=True)).to_be_visible()
+    assert len(pids | {server_pid()}) == 3, "each button restarts the server, and the change of address does not"
+    assert query(servers, second, "insert into orders values ('mouse')") == ["keyboard", "mouse"]
+    assert f" {ADDRESS}/" not in shell(servers, "n1", "ip -o address")
+    assert list_warnings() == warnings
+
+    with pytest.raises(CommandFailed, match="already in use"):
+        hasys("config set crm address=10.77.0.200")  # The client has this address.
+    bind_to(second)
+    hasys("restart crm mariadb")
+    assert "50-server.cnf" in hasys(f"config set crm address={third} --dry-run")
+    with pytest.raises(CommandFailed, match="both addresses"):
+        hasys(f"config set crm address={third}")
+    assert query(servers, second, "do 0") == ["keyboard", "mouse"]
+    bind_to(third)
+    hasys(f"config set crm address={third}")
+    assert third in hasys("config show crm")
+    assert servers.group("crm")["epoch"] == epoch
+    servers.wait_redundant("crm", timeout=90)
+    servers.lab.power_off("n1")
+    assert query(servers, third, "do 0") == ["keyboard", "mouse"]
+    watch.assert_never_two()
 
 
 def test_editor_sees_the_preparation_and_installs_an_own_module_with_approvals(
