@@ -14,6 +14,7 @@ from hasys.model.errors import Refused
 from hasys.model.setting_changes import Setting, unknown_key
 from hasys.model.telemetry_config import PROMETHEUS_PORT
 from hasys.util.files import read_text
+from hasys.util.systemd import REBOOT_COMMAND
 
 DEFAULTS: Mapping[str, str] = {
     "autoRestart": "true",
@@ -30,7 +31,7 @@ DEFAULTS: Mapping[str, str] = {
     "telemetry.otlp.traces": "true",
 }  # fmt: skip
 _SWITCHES: Mapping[str, Mapping[str, Any]] = {
-    "reboot": {"command": ["systemctl", "reboot"]}, "health": {}, "telemetry.prometheus": {},
+    "reboot": {"command": [*REBOOT_COMMAND]}, "health": {}, "telemetry.prometheus": {},
 }  # fmt: skip
 """The sections whose presence enables a feature, with the content that ``true`` gives them."""
 _MAIN_KEYS = {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import signal
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -43,5 +44,5 @@ def listen(config: NodeConfig, role: str, adopt: Callable[[NodeConfig], object])
         with suppress(RuntimeError):  # No thread can be started.
             threading.Thread(target=run_and_answer, args=arguments, daemon=True).start()
 
-    if hasattr(signal, "SIGUSR1"):
+    if sys.platform != "win32":
         signal.signal(signal.SIGUSR1, start)

@@ -19,7 +19,7 @@ def edit_yaml(text: str, desired: Mapping[str, Any]) -> str:
     """Return ``text``, which must hold a mapping, with the content ``desired``."""
     result = text = text if text.endswith("\n") else text + "\n"
     root, editor = yaml.compose(text, yaml.SafeLoader), _Editor(text)
-    if _is_block_mapping(root):
+    if root is not None and _is_block_mapping(root):
         for start, end, replacement in reversed(list(editor.edit(root, read_yaml(text), desired))):
             result = result[:start] + replacement + result[end:]
     with suppress(yaml.YAMLError):

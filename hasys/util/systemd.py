@@ -18,6 +18,7 @@ from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 PROGRAM = "/lib/systemd/systemd"
 RUNTIME_DIR = Path("/run/systemd/system")
 """This directory exists while systemd is the init system. See sd_booted(3)."""
+REBOOT_COMMAND = ("systemctl", "reboot")
 UNIT_DIR = Path("/etc/systemd/system")
 TIMEOUT_SECONDS = 90.0
 """The default time limit for a ``systemctl`` call, within which a started node must be serving."""

@@ -15,6 +15,7 @@ import pytest
 from hasys.config.policy_mode import Mode
 from hasys.lease.grantor import Grantor
 from hasys.lease.group_hold_rules import ReassignmentCondition
+from hasys.lease.holder import LeaseHolder
 from hasys.lease.policy_change import (
     LEASES_MODE,
     MAJORITY_MODE,
@@ -39,7 +40,8 @@ from tests.sim.grants.policy_changes import (
     PolicyChangeSimulation,
     ReconfigurableStore,
 )
-from tests.sim.grants.state import Assign, Command
+from tests.sim.grants.simulation import TIMINGS
+from tests.sim.grants.state import Assign, Command, SetTiming
 from tests.sim.grants.world import Violation
 from tests.sim.seeds import SEED_MULTIPLIER, assert_caught, seed_range
 
@@ -452,3 +454,61 @@ def test_removal_of_a_rule_is_detected(mutation: str) -> None:
         violation,
         Violation,
     )
+
+
+# ---------------------------------------------------------------------- Changes of the TTL (decision 0100)
+
+TTL_STEPS = 4
+SHORT, LONG = 1.0, 6.0
+"""Two TTLs. A lease of the long one outlasts a lock of the short one."""
+DIRECTIONS = pytest.mark.parametrize(("old", "new"), [(SHORT, LONG), (LONG, SHORT)], ids=["longer", "shorter"])
+
+
+def set_lease_ttl(scenario: Scenario, ttl: float) -> None:
+    timing = replace(TIMINGS["default"], ttl=ttl)
+    scenario.repeat(lambda: scenario.leaders()[-1].propose(SetTiming(timing)), lambda: scenario.final.timing == timing)
+
+
+def begin_change(old: float, new: float, seed: int = 0) -> Scenario:
+    """Unlike in the other scenarios, locks have their real lifetime, because the change alters it."""
+    scenario = Scenario(replace(DISK_A, ttl=old), seed, ChangeComponents(holder=LeaseHolder))
+    set_lease_ttl(scenario, old)
+    assert scenario.wait(lambda: scenario.guard_of("n1").holder.claim_table.is_lock_held("web"), 8 * old)
+    set_lease_ttl(scenario, new)
+    scenario.change_to(replace(DISK_A, ttl=new))
+    return scenario
+
+
+@proves("S1a", "D2", "A17")
+@pytest.mark.slow
+@DIRECTIONS
+def test_group_keeps_running_and_the_next_takeover_has_the_new_time(old: float, new: float) -> None:
+    scenario = begin_change(old, new)
+    scenario.wait(lambda: scenario.record.target is None or scenario.world.active_node("web") != "n1", 15 * LONG)
+    assert scenario.record == PolicyRecord(replace(DISK_A, ttl=new), TTL_STEPS)
+    assert (scenario.world.active_node("web"), scenario.final.groups["web"].epoch) == ("n1", 1)
+    scenario.set_power("n1", on=False)
+    lost_at = scenario.world.now
+    assert scenario.wait(lambda: scenario.world.active_node("web") == "n2", 13 * new)
+    assert scenario.world.now - lost_at > 9 * new
+
+
+@proves("S1a", "D2", "A17")
+@pytest.mark.slow
+@pytest.mark.deep
+@DIRECTIONS
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("step", range(1, TTL_STEPS + 1))
+def test_fault_at_every_step_of_a_ttl_change_is_safe(old: float, new: float, fault: str, step: int) -> None:
+    """The fault strikes when only one node has entered the step, and lasts long enough for a takeover."""
+    for seed, ahead in enumerate(PAIR):
+        scenario = begin_change(old, new, seed)
+        assert scenario.wait(lambda s=scenario: s.record.step == step, 15 * LONG)  # type: ignore[misc]
+        scenario.delayed_agents |= set(PAIR) - {ahead}
+        scenario.pass_time(0.1)
+        FAULTS[fault](scenario, PAIR[(seed + step) % 2])
+        scenario.pass_time(13 * LONG)
+        scenario.heal()
+        scenario.wait(lambda s=scenario: s.record.target is None, 20 * LONG)  # type: ignore[misc]
+        scenario.finish()
+        assert {scenario.guard_of(node).holder.claim_table.lifetime for node in PAIR} == {5 * new}

@@ -299,7 +299,7 @@ class Supervisor:
         config = self._load_config()
         present = {child.role.name: child for child in self._children}
         self._children = [
-            present.pop(role.name, None) or _Child(role, config.run_dir, self._terminal, config.log)
+            present.pop(role.name) if role.name in present else _Child(role, config.run_dir, self._terminal, config.log)
             for role in config.roles
         ]
         self._config = config

@@ -310,3 +310,47 @@ def test_inherited_device_keeps_its_timeout_while_group_is_held(make_driver: Cal
     device = stub.open(inherited_fd, held=True)
     assert (device.fileno(), device.timeout, stub.SET in stub.requests) == (inherited_fd, 30.0, False)
     device.disarm()
+
+
+# ---------------------------------------------------------------------- Changes while the guard runs
+
+
+def test_active_can_arm_a_watchdog_and_is_not_fenced_if_it_has_none() -> None:
+    harness = start_guard("off")
+    hold_group(harness)
+    harness.watchdog_device.present = False
+    with pytest.raises(Refused, match=pattern("guard_watchdog.cannot_arm")):
+        harness.watchdog.reconfigure(WatchdogConfig("required"), "n1")
+    assert not harness.watchdog.error
+    harness.watchdog_device.present = True
+    harness.watchdog.reconfigure(WatchdogConfig("required"), "n1")
+    assert (harness.watchdog.name, list(harness.guard.deps.holder.held_groups())) == ("watchdog 10s", ["web"])
+
+
+@pytest.mark.parametrize("settings", [WatchdogConfig("off"), WatchdogConfig("required", timeout=30)])
+def test_active_keeps_the_watchdog_that_the_leader_relies_on(settings: WatchdogConfig) -> None:
+    harness = start_guard("required")
+    hold_group(harness)
+    pets = list(harness.watchdog_device.pets)
+    with pytest.raises(Refused, match=pattern("guard_watchdog.in_use")):
+        harness.watchdog.reconfigure(settings, "n1")
+    assert (harness.watchdog.name, harness.watchdog_device.pets) == ("watchdog 10s", pets)
+
+
+def test_idle_node_pets_a_new_watchdog_and_leaves_a_disabled_one_alone() -> None:
+    harness = start_guard("off")
+    harness.watchdog.reconfigure(WatchdogConfig("auto"), "n1")
+    harness.loop.advance(30)
+    assert harness.watchdog_device.resets_at > harness.loop.time + 9
+    harness.watchdog.reconfigure(WatchdogConfig("off"), "n1")
+    harness.loop.advance(30)
+    assert not harness.watchdog_device.armed
+
+
+def test_watchdog_that_cannot_be_disarmed_stays_in_use() -> None:
+    harness = start_guard("auto")
+    harness.watchdog_device.stoppable = False
+    with pytest.raises(Refused, match=pattern("guard_watchdog.no_way_out")):
+        harness.watchdog.reconfigure(WatchdogConfig("off"), "n1")
+    harness.loop.advance(30)
+    assert harness.watchdog_device.resets_at > harness.loop.time

@@ -13,6 +13,8 @@ from hasys.api.schema.node_steps.settings_steps import SettingsReport
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_path
+from hasys.cli.commands.config import cluster_settings
+from hasys.cli.commands.config.cluster_settings import TARGET as CLUSTER
 from hasys.cli.commands.config.dialog import ChangeOptions
 from hasys.cli.output_translation import warn
 from hasys.config import NodeConfig, editable_keys
@@ -25,8 +27,6 @@ from hasys.portable import IS_WINDOWS
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import cluster_settings
-from hasys.workflows.cluster_settings import TARGET as CLUSTER
 from hasys.workflows.membership.policy_changes import wait_for_policy_change
 from hasys.workflows.node_calls import call_step
 

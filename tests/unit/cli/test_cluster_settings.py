@@ -6,12 +6,12 @@ import pytest
 
 from hasys.api.schema.cluster_timing import complete_timing
 from hasys.api.schema.protobuf_time_conversion import duration, timing_of
+from hasys.cli.commands.config.cluster_settings import ClusterChange, plan_change
 from hasys.model.detection import detection_seconds
 from hasys.model.errors import Refused
 from hasys.model.timing import PROFILES
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.cluster_settings import ClusterChange, plan_change
 from tests.support.messages import has_message, pattern
 
 TWENTY_SECONDS = "detection.interval=2s detection.misses=10"
