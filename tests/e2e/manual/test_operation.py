@@ -280,3 +280,18 @@ def test_quorum_loss(servers: Servers, pages: Reader) -> None:
     servers["n1"].power_on()
     assert servers.wait_redundant("web")["active"] == "n2"
     assert servers["n2"].run("pgrep -f 'http[.]server'").output == web_process
+
+
+@pytest.mark.page("guides/service-down.md", "Bring the service back")
+def test_recover_without_a_majority(servers: Servers, page: Reader) -> None:
+    servers["w"].power_off()
+    servers["n1"].power_off()
+    servers.wait_success("n2", "hasys status | grep 'no quorum'")
+    assert servers.get(WEB) == ""
+
+    page.run_through("hasys recover", answers="yes")
+    servers.wait_page(WEB, "Hello from n2")
+
+    for name in ("w", "n1"):
+        servers[name].power_on()
+    assert servers.wait_redundant("web", "n2")["active"] == "n2"

@@ -74,7 +74,7 @@ def test_postgresql(servers: Servers, pages: Reader, method: str) -> None:
     servers.wait_redundant("db")
     leave_only_outdated_replica(servers, "db", "n1", "n2", _insert("lost"))
     expect_phrases(pages, run_inline(servers, "n2", "hasys status"), "Blocked", "n1")
-    run_inline(servers, "n2", "hasys failover db --force --accept-loss --to n2")
+    run_inline(servers, "n2", "hasys recover", answers="yes")
     assert _orders(servers) == ["keyboard", "mouse"]
     n1.power_on()
     servers.wait_redundant("db")

@@ -35,7 +35,7 @@ def test_postgresql_on_two_nodes(servers: Servers, page: Reader) -> None:
     n1.run(f"{CLIENT_PSQL} -c 'insert into t values (1)'")
     print(servers.wait_success("n1", "hasys doctor diff db | grep 'no differences'"))
     n1.power_off()
-    run_inline(servers, "n2", "hasys failover db --force --to n2", answers="y")
+    run_inline(servers, "n2", "hasys recover", answers="yes")
     count = servers.wait_success("n2", f"{CLIENT_PSQL} -c 'insert into t values (2)' -c 'select count(*) from t'")
     assert count.strip() == "2"
     servers["n2"].run(f"PGSSLMODE=verify-ca PGSSLROOTCERT=/etc/ssl/db.crt {CLIENT_PSQL} -c 'select 1'")

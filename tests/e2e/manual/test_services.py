@@ -175,7 +175,7 @@ def test_directories(servers: Servers, pages: Reader) -> None:
 
     leave_only_outdated_replica(servers, "data", "n1", "n2", _sql(address, "insert into orders values ('lost')"))
     run_inline(servers, "n2", "hasys status")
-    run_inline(servers, "n2", "hasys failover data --force --accept-loss --to n2")
+    run_inline(servers, "n2", "hasys recover", answers="yes")
     assert _orders(servers, address) == ["keyboard", "mouse"]
     servers["n1"].power_on()
     assert servers.wait_redundant("data")["active"] == "n2"
