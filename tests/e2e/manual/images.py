@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from functools import cached_property
 from pathlib import Path
 
 from tests import ROOT
@@ -70,6 +71,19 @@ class Images:
             target = checkout_layer / _INSTALLED_SOURCE_DIR
             subprocess.run([sys.executable, "-m", "compileall", "-qq", str(ROOT / "hasys")], check=False)
             shutil.copytree(ROOT / "hasys", target)
+
+    @cached_property
+    def package_to_install(self) -> Path:
+        """The .deb that a reader installs. It has the source files of this checkout, if that was requested."""
+        if not self._checkout_layer:
+            return self.package
+        tree = self._checkout_layer.with_name("package-tree")
+        package = tree.with_name(self.package.name)
+        subprocess.run(["dpkg-deb", "--raw-extract", self.package, tree], check=True)
+        shutil.copytree(self._checkout_layer / _INSTALLED_SOURCE_DIR, tree / _INSTALLED_SOURCE_DIR, dirs_exist_ok=True)
+        subprocess.run(["dpkg-deb", "-Znone", "--build", tree, package], check=True)
+        shutil.rmtree(tree)
+        return package
 
     def without_hasys(self, software: Sequence[str] = ()) -> str:
         """Return a Debian server with the packages ``software``."""

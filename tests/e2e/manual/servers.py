@@ -70,7 +70,7 @@ class Servers:
         for name in names:
             self[name].wait_booted()
             if not installed:
-                shutil.copy(self.images.package, self[name].machine.root / "root")
+                shutil.copy(self.images.package_to_install, self[name].machine.root / "root")
             if "postgresql" in software:  # Real servers do not share a system identifier.
                 self[name].run("pg_dropcluster --stop 15 main && pg_createcluster --start 15 main")
 
