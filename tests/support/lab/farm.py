@@ -33,6 +33,7 @@ from tests.support.lab.guard_rig import Namespace
 VIP4, VIP6 = "10.88.0.200", "fd88::200"
 VIPS = (VIP4, VIP6)
 PORT, SEED = 8088, 0x5EED1234
+SECOND_UDP_PORT = 8089
 TIMEOUT_SECONDS = 0.4
 """The time after which a request counts as unanswered."""
 NODE_NAMES = ("n1", "n2", "n3")
@@ -333,11 +334,13 @@ def probe_connections(clients: Iterable[FarmClient]) -> Counter[str]:
     return counts
 
 
-def query_udp(clients: Iterable[socket.socket], vip: str = VIP4, payload: bytes = b"?") -> list[list[str]]:
+def query_udp(
+    clients: Iterable[socket.socket], vip: str = VIP4, payload: bytes = b"?", port: int = PORT
+) -> list[list[str]]:
     """Send one datagram from each socket, and return for each the names of the nodes that answered."""
     sockets = list(clients)
     for sock in sockets:
-        sock.sendto(payload, (vip, PORT))
+        sock.sendto(payload, (vip, port))
     time.sleep(TIMEOUT_SECONDS)
     return [_drain_replies(sock) for sock in sockets]
 
@@ -352,10 +355,10 @@ def _drain_replies(sock: socket.socket) -> list[str]:
 
 def _open_server_sockets() -> list[socket.socket]:
     sockets = [socket.create_server(("::", PORT), family=socket.AF_INET6, dualstack_ipv6=True, backlog=512)]
-    for family, vip in ((socket.AF_INET, VIP4), (socket.AF_INET6, VIP6)):
-        sock = socket.socket(family, socket.SOCK_DGRAM)
+    for vip, port in itertools.product((VIP4, VIP6), (PORT, SECOND_UDP_PORT)):
+        sock = socket.socket(socket.AF_INET6 if ":" in vip else socket.AF_INET, socket.SOCK_DGRAM)
         # IP_FREEBIND: the address is added later, and replies must come from it.
         sock.setsockopt(socket.IPPROTO_IP, 15, 1)
-        sock.bind((vip, PORT))
+        sock.bind((vip, port))
         sockets.append(sock)
     return sockets

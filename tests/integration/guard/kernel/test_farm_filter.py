@@ -20,6 +20,7 @@ from tests.proofs import proves
 from tests.support.lab.farm import (
     NODE_NAMES,
     PORT,
+    SECOND_UDP_PORT,
     SEED,
     THIRDS,
     VIP4,
@@ -87,6 +88,14 @@ def test_only_the_listed_ports_are_sticky(shared_farm: Farm, vip: str, ports: tu
     assert {name for _, name in served} == set(NODE_NAMES)
     rotate_buckets(shared_farm)
     assert probe_connections(clients) == {"same": 100}
+
+
+@pytest.mark.parametrize("vip", BOTH_VIPS)
+def test_client_reaches_one_node_at_all_sticky_ports_even_with_fragments(shared_farm: Farm, vip: str) -> None:
+    shared_farm.reset(sticky_ports=(PORT, SECOND_UDP_PORT))
+    sockets = shared_farm.create_sockets(10, socket.SOCK_DGRAM, vip)
+    replies = query_udp(sockets, vip) + query_udp(sockets, vip, b"?" * 3000, SECOND_UDP_PORT)
+    assert replies in [[[name]] * 20 for name in NODE_NAMES]
 
 
 def test_isolated_node_stops_answering_established_connections(farm: Farm) -> None:
