@@ -194,7 +194,7 @@ def _translate_common_scripts(
     result: ImportResult, settings: dict[str, Assignment], scripts: Mapping[Role, FixedScript]
 ) -> dict[str, str]:
     """Return the settings of a node that run the common start and stop scripts."""
-    values = {}
+    values: dict[str, str] = {}
     if (start := scripts.get(Role.COMMON_START)) and start.has_work:
         # The script was not written to report its result, so its exit status must not keep the groups away.
         values |= {"commonStart.command": shlex.join(start.command), "commonStart.onFailure": "Continue"}

@@ -11,7 +11,7 @@ import pytest
 from hasys.lab import booted
 from hasys.lab.disks import SharedDisk
 from hasys.lab.shell import until
-from tests.e2e.modules.test_ocf_modules import HOME, ORACLE_SETUP, WAIT_SECONDS, run_on_nodes
+from tests.e2e.modules.stand_in_setup import HOME, ORACLE_SETUP, WAIT_SECONDS, run_on_nodes
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster

@@ -17,17 +17,15 @@ from hasys.lab.disks import SharedDisk
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests import ROOT
+from tests.e2e.modules.stand_in_setup import HOME, ORACLE_SETUP, STAND_INS, WAIT_SECONDS, run_on_nodes
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.timeout(600)
-STAND_INS = Path(__file__).with_name("stand_ins")
 ORACLE_3 = str(ROOT / "tests/data/modules/oracle-3")
 ADDRESS = "address=10.77.0.100/24"
-HOME = "/opt/oracle/product/19c/dbhome_1"
-WAIT_SECONDS = 120.0
 
 CLOUD_SETUP = """
 test -z "$(ip route show default)"
@@ -52,12 +50,6 @@ CLOUD_OBJECTS = """\
 ---
 {apiVersion: hasys/v1, kind: VirtualIP, metadata: {name: <group>-ip, group: <group>}, spec: {address: <address>}}
 """
-ORACLE_SETUP = f"""
-useradd -m -u 54321 oracle
-mkdir -p {HOME}/bin {HOME}/dbs {HOME}/network/admin /srv/oracle
-cp "$0/sqlplus" "$0/lsnrctl" "$0/tnsping" {HOME}/bin
-cp "$0/su" /usr/local/bin
-"""
 
 
 @pytest.fixture
@@ -72,11 +64,6 @@ def cluster() -> Iterator[Cluster]:
 def run_module(cluster: Cluster, *arguments: str, settings: str = "") -> str:
     options = [argument for setting in settings.split() for argument in ("--set", setting)]
     return cluster.machine("n1").run(*cluster.command("module", *arguments, *options, "--yes"), timeout=WAIT_SECONDS)
-
-
-def run_on_nodes(cluster: Cluster, script: str, *arguments: str) -> None:
-    for node in cluster.nodes:
-        cluster.machine(node).run("sh", "-ec", script, str(STAND_INS), *arguments)
 
 
 def switch_over(cluster: Cluster, node: str) -> None:
