@@ -144,6 +144,16 @@ def test_mistakes_are_explained_and_change_nothing(cluster: SimulatedCluster) ->
     assert stored(cluster) == before
 
 
+def test_restart_names_its_programs_and_needs_an_upgraded_cluster(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert has_message(run(cluster, "restart db mariadb --dry-run"), "restart.effect", names="db-server")
+    assert "'db-server'" in cluster.run("restart", "db", "db-sever").terminal.getvalue()
+    assert has_message(cluster.run("restart", "db", "db-data").terminal.getvalue(), "restart.not_a_program")
+    monkeypatch.setattr("hasys.model.cluster_level.ONLINE_SETTINGS", cluster.machine.cluster_level + 1)
+    assert has_message(cluster.run("restart", "db", "--yes").terminal.getvalue(), "feature.restart_in_place")
+
+
 def test_apply_asks_on_a_terminal_unless_it_is_told_not_to(
     cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

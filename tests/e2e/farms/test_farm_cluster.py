@@ -91,6 +91,7 @@ def test_farm_recovers_from_removed_addresses_and_recreated_interface(lab: Lab, 
 
 
 @pytest.mark.usefixtures("two_may_run")
+@pytest.mark.timeout(300)
 def test_address_of_a_serving_farm_changes(lab: Lab, cluster: Cluster) -> None:
     cluster.hasys("config", "set", "web", "farm.drain=1s")
     for old, new in ((VIP, "10.77.0.111"), ("10.77.0.111", VIP)):
