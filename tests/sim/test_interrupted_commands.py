@@ -306,7 +306,7 @@ def interrupt(cluster: SimulatedCluster, command: str, fault: str, step: int) ->
 def run_remedy(cluster: SimulatedCluster, record: dict[str, Any]) -> None:
     assert record["interrupted"]
     text = cluster.must_run("status")
-    assert f"'{record['command']}'" in text
+    assert f"'{respell_command_line(record['command'])}'" in text
     assert f"\n  {respell_command_line(record['remedy'])}\n" in text
     for program, *arguments in map(shlex.split, respell_command_line(record["remedy"]).split("; ")):
         assert program == "hasys"
