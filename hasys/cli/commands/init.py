@@ -383,8 +383,8 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
         echo(
             msg(
                 "cli_init.two_node_summary",
-                "  two nodes, policy {policy}: {notice} ('hasys help two-servers'); --witness NAME=ADDR makes failover "
-                "automatic and safe",
+                "  two nodes, policy {policy}: {notice} ('hasys help two-servers'); a witness on a third machine "
+                "removes these limits",
                 policy=plan.policy,
                 notice=_POLICY_NOTICES[plan.policy],
             )
