@@ -384,7 +384,7 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
             msg(
                 "cli_init.two_node_summary",
                 "  two nodes, policy {policy}: {notice} ('hasys help two-servers'); a witness on a third machine "
-                "removes these limits",
+                "is the safest way to fail over automatically",
                 policy=plan.policy,
                 notice=_POLICY_NOTICES[plan.policy],
             )
