@@ -15,7 +15,7 @@ from hasys.api.schema.render import manifest_of
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
 from hasys.modules import templates
-from hasys.modules.builtin import builtin_modules
+from hasys.modules.definition import Module
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import load_manifest
 from hasys.workflows.installation.overrides import record_override
@@ -29,10 +29,12 @@ _MAX_ATTEMPTS = 8
 """How often a write is tried. A status report between the last read and the write also makes it fail."""
 
 
-def change_fields(obj: pb.Object, group: pb.Group | None, values: Mapping[str, str | None]) -> list[pb.Object]:
+def change_fields(
+    obj: pb.Object, group: pb.Group | None, values: Mapping[str, str | None], library: Mapping[str, Module]
+) -> list[pb.Object]:
     """Return the changed object, followed by its group if that records the change. Raises ``Refused``.
 
-    The value None selects what the group's module defines, or else the default.
+    The value None selects what the group's module in ``library`` defines, or else the default.
     """
     changed, ref = copy_object(obj), ref_of(obj)
     owner = changed if obj.HasField("group") else pb.Object(group=group)
@@ -44,7 +46,7 @@ def change_fields(obj: pb.Object, group: pb.Group | None, values: Mapping[str, s
             )
         if group is not None and group.spec.module.name:
             record_override(owner.group, ref, key, is_set=text is not None)
-            if text is None and (defined := _render_from_module(group).get(ref)) is not None:
+            if text is None and (defined := _render_from_module(group, library).get(ref)) is not None:
                 field_paths.copy_field(defined, changed, key)
     if {node.name for node in changed.group.spec.nodes} != {node.name for node in obj.group.spec.nodes}:
         raise Refused(  # A new node needs the software, and one that leaves may have the only current data.
@@ -59,10 +61,10 @@ def change_fields(obj: pb.Object, group: pb.Group | None, values: Mapping[str, s
     return [changed] if owner is changed or group in (None, owner.group) else [changed, owner]
 
 
-def _render_from_module(group: pb.Group) -> dict[Ref, pb.Object]:
+def _render_from_module(group: pb.Group, library: Mapping[str, Module]) -> dict[Ref, pb.Object]:
     """Return what the group's module defines, or nothing if it is not included with hasys or needs more answers."""
     module, nodes = group.spec.module, [node.name for node in group.spec.nodes]
-    if (definition := builtin_modules().get(module.name)) is not None:
+    if (definition := library.get(module.name)) is not None:
         values = {item.name: item.default for item in definition.parameters if item.default} | dict(module.answers)
         with suppress(Refused):
             text = templates.render_manifest(definition, values, group.metadata.name, nodes)

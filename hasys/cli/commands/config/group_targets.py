@@ -114,7 +114,7 @@ def _change_fields(
     target: str, ref: Ref, values: Mapping[str, str | None], objects: Objects, options: ChangeOptions
 ) -> None:
     group = next((obj.group for obj in objects.values() if obj.HasField("group")), None)
-    changed = change_fields(_require(objects, ref), group, values)
+    changed = change_fields(_require(objects, ref), group, values, builtin_modules())
     disruptions = describe_disruptions(group, objects, changed)
     changes = _list_changes(ref, objects, changed)
     is_running = group is not None and group.status.phase == "Running"
