@@ -129,6 +129,7 @@ def _first_unknown_argument(args: list[str]) -> str:
 def test_messages_in_troubleshooting_guide_appear_in_source() -> None:
     names = ("service-down", "not-redundant", "networks")
     page = "".join((ROOT / f"docs/guides/{name}.md").read_text("utf-8") for name in names)
+    page = re.sub(r"(?m)^\| (Option|Setting) \|.*(\n\|.*)+", "", page)  # These tables quote no messages.
     reasons = [quoted for row in re.findall(r"^\| (`.+?) \|", page, re.M) for quoted in re.findall(r"`([^`]+)`", row)]
     source = "\n".join(path.read_text("utf-8") for path in (ROOT / "hasys").rglob("*.py"))
     assert len(reasons) > 20

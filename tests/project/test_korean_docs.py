@@ -39,7 +39,8 @@ def _commands_and_files(page: Path) -> list[str]:
 
 def _quoted_messages(page: Path, column: int) -> list[str]:
     """Return the code spans in one column of the table rows that begin with a code span."""
-    rows = re.findall(r"^\| (`.*) \|$", page.read_text("utf-8"), re.M)
+    without_options = re.sub(r"(?m)^\| (Option|Setting|옵션|설정) \|.*(\n\|.*)+", "", page.read_text("utf-8"))
+    rows = re.findall(r"^\| (`.*) \|$", without_options, re.M)
     return [message for row in rows for message in re.findall(r"`([^`]+)`", row.split(" | ")[column])]
 
 
