@@ -15,6 +15,7 @@ RULES = {
             "adoption/patroni/inspection.py": "the command runs on another node",
             "lab/booted.py": "the command runs on a machine of the lab",
             "node/doctor/software_versions.py": "it reads the version like that of any program",
+            "util/systemd.py": "the definition of the default reboot command in node.yaml",
             "workflows/installation/rollback.py": "the commands run on other nodes",
             "workflows/membership/node_preparation.py": "the commands are printed for the user",
         },
