@@ -47,11 +47,11 @@ def test_takeover_follows_a_longer_and_then_a_shorter_time(env: ChangingCluster)
     with env.uninterrupted("lengthen"):
         print(env.cluster.hasys(*LENGTHEN, timeout=120))
     n1 = env.cluster.machine("n1")
-    stalled = n1.freeze("guard", "store", "agent")
+    stalled = n1.freeze()  # A supervisor that kept running would kill the guard.
     pause(14)  # With the previous time, n2 would have taken over.
     n1.thaw(stalled)
     env.cluster.wait_ready()
-    assert env.wait_in_sync() == "n1"
+    assert env.wait_in_sync() == "n1", env.cluster.hasys("events", "--limit", "40")
     assert time_failover(env, "n1", "n2") > 19
     with env.uninterrupted("shorten"):
         print(env.cluster.hasys("config", "unset", "cluster", "detection", timeout=120))
