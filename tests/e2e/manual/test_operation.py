@@ -60,7 +60,7 @@ def test_daily_operation(servers: Servers, pages: Reader) -> None:
     assert servers.get(WEB) == ""
     pages.run_through("hasys start")
     servers.wait_page(WEB, "Hello")
-    pages.run_through("hasys restart")
+    pages.run_through("hasys restart", answers="y")
     servers.wait_page(WEB, "Hello")
     run(servers, "n1", "hasys describe group web && hasys start web && hasys retry web")
     run(servers, "n1", "hasys retry web web-app")
