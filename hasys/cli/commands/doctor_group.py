@@ -11,7 +11,7 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.diff import summary_lines
 from hasys.cli.commands.doctor import report_findings
-from hasys.cli.commands.postgresql.status import fetch_status
+from hasys.cli.current_status import fetch_status
 from hasys.cli.lazy_group import TableGroup
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.cluster_status_tables import format_no_quorum

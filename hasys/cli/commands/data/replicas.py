@@ -10,7 +10,7 @@ from hasys.api.schema.json_output import database_json, replica_json
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_alone, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands import directory
-from hasys.cli.commands.postgresql.status import fetch_status
+from hasys.cli.current_status import fetch_status
 from hasys.cli.name_completion import CompletedNameParam, group_option
 from hasys.cli.output.cluster_status_tables import format_named_state
 from hasys.cli.output.database_status import render_database

@@ -5,16 +5,15 @@ from __future__ import annotations
 import click
 
 from hasys.api.schema.json_output import database_json
-from hasys.cli.cluster_connection import ClusterClient, run_even_alone
+from hasys.cli.cluster_connection import run_even_alone
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.current_status import fetch_status
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_status import render_database
 from hasys.cli.output.printing import output_option, print_json, print_message, print_renderables
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.portable import IS_WINDOWS
-from hasys.v1 import api_pb2 as api
 from hasys.workflows.postgresql.lookup import database_not_found_message
 
 
@@ -50,13 +49,3 @@ def status(name: str, output: str) -> None:
     else:
         parts = [part for group, view in databases for part in ("", *render_database(group, view))]
         print_renderables(parts[1:])
-
-
-async def fetch_status(cluster: ClusterClient) -> api.StatusResponse:
-    """Return the status, completed by the local guard if there is no majority."""
-    current = await cluster.status()
-    if not current.cluster.quorum and not IS_WINDOWS:
-        from hasys.node.recovery.quorum_override import merge_local_guard_status
-
-        await merge_local_guard_status(current)
-    return current

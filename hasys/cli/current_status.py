@@ -1,0 +1,17 @@
+"""The cluster's status for the commands that must also answer without a majority."""
+
+from __future__ import annotations
+
+from hasys.cli.cluster_connection import ClusterClient
+from hasys.portable import IS_WINDOWS
+from hasys.v1 import api_pb2 as api
+
+
+async def fetch_status(cluster: ClusterClient) -> api.StatusResponse:
+    """Return the status, completed by the local guard if there is no majority."""
+    current = await cluster.status()
+    if not current.cluster.quorum and not IS_WINDOWS:
+        from hasys.node.recovery.quorum_override import merge_local_guard_status
+
+        await merge_local_guard_status(current)
+    return current
