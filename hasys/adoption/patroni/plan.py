@@ -102,7 +102,7 @@ def find_obstacles(cluster: LiveCluster) -> Iterator[str]:
         yield msg(
             "adopt_patroni.watchdog",
             "Patroni requires a watchdog, which only one program can hold; set watchdog.mode to off in Patroni, and "
-            "give the device to hasys (see 'hasys help tested')",
+            "give the device to hasys (see 'hasys help platforms')",
         )
     if lookup(cluster.config, "restapi", "keyfile_password"):
         yield encrypted_key_message()

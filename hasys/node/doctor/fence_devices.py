@@ -63,7 +63,7 @@ async def check_fencings(fencings: Sequence[pb.Fencing], node: str) -> list[Find
 
 def _advise_fix(target: str) -> str:
     return msg(
-        "doctor.fix_fence_device", "fix this before {node} has to be fenced; see 'hasys help tested'", node=target
+        "doctor.fix_fence_device", "fix this before {node} has to be fenced; see 'hasys help platforms'", node=target
     )
 
 
@@ -82,7 +82,7 @@ async def _check_device(check: str, name: str, spec: pb.FencingDevice, target: s
     if action == "status" and result.code == _STATUS_OFF:
         fix = msg(
             "doctor.fix_fence_device_off",
-            "if {node} is running, the options are wrong or address another machine; see 'hasys help tested'",
+            "if {node} is running, the options are wrong or address another machine; see 'hasys help platforms'",
             node=target,
         )
     return Finding(WARN, check, fence_agent.describe_failure(name, action, result), fix)
