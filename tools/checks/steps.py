@@ -19,6 +19,7 @@ RELEASE = {
     "upgrade-0.3.1": "upgrade HASYS_OLD=3412b891 ARGS='-k rolling_upgrade_keeps'",
     "upgrade-0.3.0": "upgrade HASYS_OLD=5144097a",
     "upgrade-0.2.0": "upgrade HASYS_OLD=43edfad3 ARGS='-k rolling_upgrade_keeps'",
+    "upgrade-0.1.0": "upgrade HASYS_OLD=72836f7e",
     "deep": "deep HASYS_SAMPLE=1 ARGS='-n 3 --dist loadfile'",  # Otherwise its browser tests would run one at a time.
     **{
         suite: f"{suite} HASYS_SAMPLE=1"
