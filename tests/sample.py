@@ -22,7 +22,7 @@ CHOSEN = {
         "test_manager_accounts.py::*",
     ),
     "install": ("test_quick_start.py::*bookworm*",),
-    "manual": ("test_tutorial.py::test_first_cluster*",),
+    "manual": ("test_tutorial.py::test_first_cluster*", "test_readme.py::*"),
     "modules": ("test_three_commands.py::*mariadb*", "test_kvm.py::*", "test_ocf_modules.py::*"),
     "monitoring": ("test_alerts.py::*",),
     "packages": ("test_package_managers.py::*",),

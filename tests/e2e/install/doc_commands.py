@@ -32,6 +32,17 @@ def read_commands(page: str, heading: str = "") -> list[DocCommand]:
     return [DocCommand(*line) for line in _COMMAND_PATTERN.findall(block[1])]
 
 
+def read_setup_with_witness() -> list[DocCommand]:
+    """Return the commands that take three bare machines to a cluster that runs the example web server."""
+    (install,) = read_commands("docs/guides/install.md", "Debian and Ubuntu")
+    return [
+        *(DocCommand(machine, install.text) for machine in ("n1", "n2", "w")),
+        *read_commands("docs/guides/install.md", "Create a cluster with a witness"),
+        *(DocCommand(machine, "hasys join TOKEN") for machine in ("n2", "w")),
+        DocCommand("n1", "hasys apply -f /usr/share/doc/hasys/examples/web.yaml --wait"),
+    ]
+
+
 def substitute_token(command: DocCommand, output: str) -> str:
     """Return the command with ``TOKEN`` replaced by the join token that ``output`` shows for its machine.
 

@@ -22,11 +22,11 @@ PSQL = "psql -h 192.0.2.120 -U postgres -At -c"
 def database_cluster(
     rootfs: Path, packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[MachineSet]:
-    """Set up the README's machines with a shared disk, then run the commands of the PostgreSQL page."""
+    """Set up the manual's machines with a shared disk, then run the commands of the PostgreSQL page."""
     with machines.boot_machines(
         rootfs, packages, shared_image=tmp_path_factory.mktemp("disk") / "image"
     ) as machine_set:
-        machine_set.run_commands(doc_commands.read_commands("README.md"))
+        machine_set.run_commands(doc_commands.read_setup_with_witness())
         start = time.monotonic()
         commands = doc_commands.read_commands(
             "docs/advanced/postgresql-layouts.md", "Create a database on a shared disk"

@@ -1,4 +1,4 @@
-"""Follow the README from three bare machines to a web page on a virtual IP, then upgrade and uninstall."""
+"""Follow the manual from three bare machines to a web page on a virtual IP, then upgrade and uninstall."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ADDRESS, PORT = "192.0.2.100", 8080
 
 @dataclass
 class QuickStart:
-    """Three machines on which the README's commands have been run."""
+    """Three machines on which the manual's commands have been run."""
 
     machine_set: MachineSet
     initial_state: Mapping[str, set[str]]
@@ -42,7 +42,7 @@ def quick_start(rootfs: Path, packages: Sequence[Path]) -> Iterator[QuickStart]:
     with machines.boot_machines(rootfs, packages) as machine_set:
         initial_state = {name: capture_state(machine) for name, machine in machine_set.machines.items()}
         start = time.monotonic()
-        machine_set.run_commands(doc_commands.read_commands("README.md"))
+        machine_set.run_commands(doc_commands.read_setup_with_witness())
         yield QuickStart(
             machine_set, initial_state, time.monotonic() - start, machine_set.lab.http_probe(ADDRESS, PORT)
         )
