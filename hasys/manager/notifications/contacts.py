@@ -11,7 +11,7 @@ from pathlib import Path
 from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import Message
 
-from hasys.manager.notifications.channels import apprise_channel, chat_webhook, http_request
+from hasys.manager.notifications.channels import apprise_channel, chat_webhook, command, http_request, http_template
 from hasys.manager.notifications.channels.common import SendError, create_tls_context
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -19,7 +19,7 @@ from hasys.model.errors import Refused
 from hasys.model.weekly_hours import check_time_zone, parse_time_of_day
 from hasys.util.files import create_and_sync_file
 
-_MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
+MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
 """The limits for a contact's name, for the recipients of a mail, and for each mail address."""
 
 
@@ -64,7 +64,7 @@ def keep_unchanged_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
                 raise Refused(
                     msg(
                         "contact.secret_for_other_server",
-                        "{field}: enter it again, because the stored value is for another server",
+                        "{field}: enter it again, because the stored value is for another server or request",
                         field=name,
                     )
                 )
@@ -75,7 +75,9 @@ def keep_unchanged_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
 def _secret_destination_settings(contact: pb.Contact) -> tuple[object, ...]:
     """Return the settings that determine which server receives the secrets and how the connection is protected."""
     channel = getattr(contact, contact.WhichOneof("way") or "")
-    return (*(getattr(channel, name, None) for name in ("server", "port", "security")), contact.authority)
+    # A changed template could put the secret into the text of an SMS.
+    names = ("server", "port", "security", "program", "headers", "body", "format", "charset", "authentication")
+    return (*(getattr(channel, name, None) for name in names), contact.http.url, contact.authority)
 
 
 class SecretCipher:
@@ -115,9 +117,9 @@ class SecretCipher:
 # ------------------------------------------------------------ validation
 def check_contact(contact: pb.Contact) -> None:
     """Validate a contact, and fill in the displayable parts of its secret URLs. Raises ``Refused``."""
-    if not contact.name.strip() or len(contact.name) > _MAX_NAME_LENGTH or not contact.name.isprintable():
+    if not contact.name.strip() or len(contact.name) > MAX_NAME_LENGTH or not contact.name.isprintable():
         raise Refused(
-            msg("contact.name_invalid", "name: must be one line of 1 to {limit} characters", limit=_MAX_NAME_LENGTH)
+            msg("contact.name_invalid", "name: must be one line of 1 to {limit} characters", limit=MAX_NAME_LENGTH)
         )
     if contact.language not in ("ko", "en"):
         raise Refused(msg("contact.language_invalid", "language: must be ko or en"))
@@ -144,11 +146,16 @@ def check_contact(contact: pb.Contact) -> None:
                 raise Refused(msg("contact.protocol_invalid", "protocol: must be udp, tcp or tls"))
         case "trap":
             _check_server(contact.trap.server, contact.trap.port)
+        case "http":
+            http_template.check_template(contact)
+        case "command":
+            if not contact.off:  # A contact whose program was removed can still be disabled.
+                command.check_command(contact.command)
         case _:
             raise Refused(
                 msg(
                     "contact.channel_missing",
-                    "way: choose a channel: mail, service, webhook, syslog, trap or heartbeat",
+                    "way: choose a channel: mail, service, http, command, webhook, syslog, trap or heartbeat",
                 )
             )
 

@@ -295,6 +295,9 @@ class Dispatcher:
             elif decision is SendDecision.DISCARD:
                 entry.detail = msg("delivery.sent_by_other", "already sent by another notifier")
                 self.store.save_outbox_entry(entry, DROPPED, now)
+        if sendable and not self.store.contacts[sendable[0].contact].HasField("mail"):
+            # An SMS has room for one headline. It must not be an old one that only waits for a wrong phone number.
+            return [entry for entry in sendable if not entry.finished_recipients] or sendable
         return sendable
 
     def _with_current_state(self, incident: pb.Incident) -> pb.Incident:

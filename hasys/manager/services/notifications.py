@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import TypeVar
 
@@ -11,6 +12,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import GroupFilter
+from hasys.manager.notifications.channels.command import list_programs
 from hasys.manager.notifications.contacts import (
     check_contact,
     check_mail_server,
@@ -56,7 +58,9 @@ class Notifications:
         accounts: AccountStore,
         filter_for: Callable[[Requester], GroupFilter],
         can_operate: OperatorCheck,
+        list_notifiers: Callable[[], Iterable[pb.NotifierStatus]] = tuple,
     ) -> None:
+        self._list_notifiers = list_notifiers
         self._dispatcher = dispatcher
         self._store = dispatcher.store
         self._clusters = clusters
@@ -66,7 +70,8 @@ class Notifications:
 
     async def get(self, request: pb.GetNotificationsRequest, requester: Requester) -> pb.NotificationSettings:
         """Return all rules, and all contacts without their secrets."""
-        settings = pb.NotificationSettings(rules=self._store.rules.values())
+        programs, notifiers = await asyncio.to_thread(lambda: (list_programs(), self._list_notifiers()))
+        settings = pb.NotificationSettings(rules=self._store.rules.values(), programs=programs, notifiers=notifiers)
         for contact in sorted(self._store.contacts.values(), key=lambda contact: contact.name):
             settings.contacts.append(without_secrets(contact))
             set_prose(settings.contacts[-1], trouble=self._dispatcher.contact_errors.get(contact.id, ""))

@@ -3147,6 +3147,8 @@ class NotificationSettings(_message.Message):
     CONTACTS_FIELD_NUMBER: _builtins.int
     RULES_FIELD_NUMBER: _builtins.int
     MAIL_SERVER_FIELD_NUMBER: _builtins.int
+    PROGRAMS_FIELD_NUMBER: _builtins.int
+    NOTIFIERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def contacts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Contact]: ...
     @_builtins.property
@@ -3155,20 +3157,58 @@ class NotificationSettings(_message.Message):
     def mail_server(self) -> Global___MailServer:
         """Absent if none is set."""
 
+    @_builtins.property
+    def programs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The programs that an AlertCommand can name."""
+
+    @_builtins.property
+    def notifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___NotifierStatus]: ...
     def __init__(
         self,
         *,
         contacts: _abc.Iterable[Global___Contact] | None = ...,
         rules: _abc.Iterable[Global___Rule] | None = ...,
         mail_server: Global___MailServer | None = ...,
+        programs: _abc.Iterable[_builtins.str] | None = ...,
+        notifiers: _abc.Iterable[Global___NotifierStatus] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["mail_server", b"mail_server"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "mail_server", b"mail_server", "rules", b"rules"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "mail_server", b"mail_server", "notifiers", b"notifiers", "programs", b"programs", "rules", b"rules"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NotificationSettings: _TypeAlias = NotificationSettings  # noqa: Y015
+
+@_typing.final
+class NotifierStatus(_message.Message):
+    """Describes one fallback notifier."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    CONNECTED_FIELD_NUMBER: _builtins.int
+    cluster: _builtins.str
+    """The cluster ID."""
+    name: _builtins.str
+    """The member on which it runs."""
+    connected: _builtins.bool
+    """It has fetched its settings within the last minute."""
+    def __init__(
+        self,
+        *,
+        cluster: _builtins.str = ...,
+        name: _builtins.str = ...,
+        connected: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "connected", b"connected", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NotifierStatus: _TypeAlias = NotifierStatus  # noqa: Y015
 
 @_typing.final
 class MailServer(_message.Message):
@@ -3235,6 +3275,8 @@ class Contact(_message.Message):
     SYSLOG_FIELD_NUMBER: _builtins.int
     TRAP_FIELD_NUMBER: _builtins.int
     HEARTBEAT_FIELD_NUMBER: _builtins.int
+    HTTP_FIELD_NUMBER: _builtins.int
+    COMMAND_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
@@ -3267,6 +3309,10 @@ class Contact(_message.Message):
     def trap(self) -> Global___Trap: ...
     @_builtins.property
     def heartbeat(self) -> Global___Heartbeat: ...
+    @_builtins.property
+    def http(self) -> Global___HttpTemplate: ...
+    @_builtins.property
+    def command(self) -> Global___AlertCommand: ...
     def __init__(
         self,
         *,
@@ -3284,14 +3330,16 @@ class Contact(_message.Message):
         syslog: Global___Syslog | None = ...,
         trap: Global___Trap | None = ...,
         heartbeat: Global___Heartbeat | None = ...,
+        http: Global___HttpTemplate | None = ...,
+        command: Global___AlertCommand | None = ...,
         trouble: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["heartbeat", b"heartbeat", "mail", b"mail", "service", b"service", "syslog", b"syslog", "trap", b"trap", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "heartbeat", b"heartbeat", "http", b"http", "mail", b"mail", "service", b"service", "syslog", b"syslog", "trap", b"trap", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "codes", b"codes", "daily", b"daily", "heartbeat", b"heartbeat", "id", b"id", "language", b"language", "mail", b"mail", "name", b"name", "off", b"off", "page", b"page", "service", b"service", "syslog", b"syslog", "time_zone", b"time_zone", "trap", b"trap", "trouble", b"trouble", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "codes", b"codes", "command", b"command", "daily", b"daily", "heartbeat", b"heartbeat", "http", b"http", "id", b"id", "language", b"language", "mail", b"mail", "name", b"name", "off", b"off", "page", b"page", "service", b"service", "syslog", b"syslog", "time_zone", b"time_zone", "trap", b"trap", "trouble", b"trouble", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_way: _TypeAlias = _typing.Literal["mail", "service", "webhook", "syslog", "trap", "heartbeat"]  # noqa: Y015
+    _WhichOneofReturnType_way: _TypeAlias = _typing.Literal["mail", "service", "webhook", "syslog", "trap", "heartbeat", "http", "command"]  # noqa: Y015
     _WhichOneofArgType_way: _TypeAlias = _typing.Literal["way", b"way"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_way) -> _WhichOneofReturnType_way | None: ...
 
@@ -3428,6 +3476,104 @@ class Webhook(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Webhook: _TypeAlias = Webhook  # noqa: Y015
+
+@_typing.final
+class HttpTemplate(_message.Message):
+    """Configures delivery by any HTTP request, such as one to an SMS gateway. `url`, `headers` and `body` are templates."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    METHOD_FIELD_NUMBER: _builtins.int
+    URL_FIELD_NUMBER: _builtins.int
+    HEADERS_FIELD_NUMBER: _builtins.int
+    BODY_FIELD_NUMBER: _builtins.int
+    FORMAT_FIELD_NUMBER: _builtins.int
+    CHARSET_FIELD_NUMBER: _builtins.int
+    RECIPIENTS_FIELD_NUMBER: _builtins.int
+    SENDER_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
+    SECRET_FIELD_NUMBER: _builtins.int
+    AUTHENTICATION_FIELD_NUMBER: _builtins.int
+    SUCCESS_FIELD_NUMBER: _builtins.int
+    method: _builtins.str
+    """GET | POST | PUT"""
+    url: _builtins.str
+    headers: _builtins.str
+    """One line with "Name: value" for each header."""
+    body: _builtins.str
+    format: _builtins.str
+    """How the values in the body are escaped: json | form | xml | text"""
+    charset: _builtins.str
+    """utf-8 | euc-kr"""
+    sender: _builtins.str
+    """The sender's phone number."""
+    user: _builtins.str
+    """The account, or the ID of the key."""
+    authentication: _builtins.str
+    """Adds headers that are derived from `user` and `secret`: basic | ncloud | solapi"""
+    success: _builtins.str
+    """Text that the response must contain. Spaces and quotation marks are ignored."""
+    @_builtins.property
+    def recipients(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """One request is sent for each."""
+
+    @_builtins.property
+    def secret(self) -> Global___Secret: ...
+    def __init__(
+        self,
+        *,
+        method: _builtins.str = ...,
+        url: _builtins.str = ...,
+        headers: _builtins.str = ...,
+        body: _builtins.str = ...,
+        format: _builtins.str = ...,
+        charset: _builtins.str = ...,
+        recipients: _abc.Iterable[_builtins.str] | None = ...,
+        sender: _builtins.str = ...,
+        user: _builtins.str = ...,
+        secret: Global___Secret | None = ...,
+        authentication: _builtins.str = ...,
+        success: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["secret", b"secret"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authentication", b"authentication", "body", b"body", "charset", b"charset", "format", b"format", "headers", b"headers", "method", b"method", "recipients", b"recipients", "secret", b"secret", "sender", b"sender", "success", b"success", "url", b"url", "user", b"user"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HttpTemplate: _TypeAlias = HttpTemplate  # noqa: Y015
+
+@_typing.final
+class AlertCommand(_message.Message):
+    """Configures delivery by a program that root has installed in /etc/hasys-alerts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROGRAM_FIELD_NUMBER: _builtins.int
+    RECIPIENTS_FIELD_NUMBER: _builtins.int
+    SECRET_FIELD_NUMBER: _builtins.int
+    program: _builtins.str
+    """The file name."""
+    @_builtins.property
+    def recipients(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The program runs once for each."""
+
+    @_builtins.property
+    def secret(self) -> Global___Secret: ...
+    def __init__(
+        self,
+        *,
+        program: _builtins.str = ...,
+        recipients: _abc.Iterable[_builtins.str] | None = ...,
+        secret: Global___Secret | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["secret", b"secret"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["program", b"program", "recipients", b"recipients", "secret", b"secret"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlertCommand: _TypeAlias = AlertCommand  # noqa: Y015
 
 @_typing.final
 class Syslog(_message.Message):
@@ -4239,3 +4385,82 @@ class NotifierSettings(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NotifierSettings: _TypeAlias = NotifierSettings  # noqa: Y015
+
+@_typing.final
+class AlertSetupRequest(_message.Message):
+    """---------------------------------------------------------------- Setup
+
+    Requests one step of `hasys manager alerts`.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_FIELD_NUMBER: _builtins.int
+    URL_FIELD_NUMBER: _builtins.int
+    CONTACT_FIELD_NUMBER: _builtins.int
+    INVITE_FIELD_NUMBER: _builtins.int
+    REVOKE_FIELD_NUMBER: _builtins.int
+    cluster: _builtins.str
+    """The cluster ID."""
+    url: _builtins.str
+    """The URL at which a notifier reaches the manager."""
+    invite: _builtins.str
+    """Invite a notifier on this member."""
+    revoke: _builtins.str
+    """Revoke the notifier on this member."""
+    @_builtins.property
+    def contact(self) -> Global___Contact:
+        """Add this email contact, or update the one that has its name."""
+
+    def __init__(
+        self,
+        *,
+        cluster: _builtins.str = ...,
+        url: _builtins.str = ...,
+        contact: Global___Contact | None = ...,
+        invite: _builtins.str = ...,
+        revoke: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["contact", "invite", "revoke"]  # noqa: Y015
+    _WhichOneofArgType_step: _TypeAlias = _typing.Literal["step", b"step"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_step) -> _WhichOneofReturnType_step | None: ...
+
+Global___AlertSetupRequest: _TypeAlias = AlertSetupRequest  # noqa: Y015
+
+@_typing.final
+class AlertSetupResponse(_message.Message):
+    """Returns the result of the step. Its field numbers differ from those of the request."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOKEN_FIELD_NUMBER: _builtins.int
+    CONTACTS_FIELD_NUMBER: _builtins.int
+    NOTIFIERS_FIELD_NUMBER: _builtins.int
+    token: _builtins.str
+    """The token of the invited notifier."""
+    @_builtins.property
+    def contacts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of the contacts that get alerts about the cluster."""
+
+    @_builtins.property
+    def notifiers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The members of the cluster that have a notifier."""
+
+    def __init__(
+        self,
+        *,
+        token: _builtins.str = ...,
+        contacts: _abc.Iterable[_builtins.str] | None = ...,
+        notifiers: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "notifiers", b"notifiers", "token", b"token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlertSetupResponse: _TypeAlias = AlertSetupResponse  # noqa: Y015

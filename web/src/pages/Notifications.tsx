@@ -7,6 +7,7 @@ import { useVisitor } from '../state/visitor'
 import { Contacts } from './notifications/Contacts'
 import { Deliveries } from './notifications/Deliveries'
 import { MailServerPanel } from './notifications/MailServerPanel'
+import { Notifiers } from './notifications/Notifiers'
 import { Rules } from './notifications/Rules'
 import { Silences } from './notifications/Silences'
 import { SETTINGS_KEY } from './notifications/useSave'
@@ -40,6 +41,7 @@ function NotificationSettings() {
       <Contacts contacts={data.contacts} mailServer={data.mailServer} />
       {data.mailServer && <MailServerPanel server={data.mailServer} contacts={data.contacts} />}
       <Rules rules={data.rules} contacts={data.contacts} />
+      <Notifiers notifiers={data.notifiers} />
       <Silences />
       <Deliveries />
     </>

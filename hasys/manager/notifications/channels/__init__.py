@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import socket
-import ssl
 from collections.abc import Callable
 
 from hasys.manager.notifications.channels import (
     apprise_channel,
     chat_webhook,
+    command,
     heartbeat,
+    http_template,
     mail,
     snmp_trap,
     syslog,
     webhook,
 )
-from hasys.manager.notifications.channels.common import ContentRejected, PartialSendError, SendError
+from hasys.manager.notifications.channels.common import ContentRejected, PartialSendError, SendError, explaining_errors
 from hasys.manager.notifications.channels.short_form import shorten
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
@@ -30,6 +30,8 @@ _CHANNELS: dict[str, Callable[[pb.Contact, Message], str]] = {
     "syslog": syslog.send,
     "trap": snmp_trap.send,
     "heartbeat": heartbeat.send,
+    "http": http_template.send,
+    "command": command.send,
 }
 
 
@@ -56,29 +58,7 @@ def send(contact: pb.Contact, message: Message) -> str:
 
 
 def _send_once(contact: pb.Contact, message: Message) -> str:
-    try:
+    with explaining_errors():
         if chat := chat_webhook.find_service(contact.service.url.value):
             return chat.send(contact, message)
         return _CHANNELS[contact.WhichOneof("way") or ""](contact, message)
-    except ssl.SSLCertVerificationError as error:
-        raise SendError(
-            msg(
-                "delivery.certificate_rejected",
-                "certificate verification failed: {output}",
-                output=error.verify_message,
-            )
-        ) from None
-    except TimeoutError:
-        raise SendError(msg("delivery.timed_out", "the server did not respond in time")) from None
-    except ConnectionRefusedError:
-        raise SendError(
-            msg("delivery.connection_refused", "the server refused the connection; check the host and the port")
-        ) from None
-    except socket.gaierror:
-        raise SendError(
-            msg("delivery.host_unknown", "cannot resolve the name of the server; check its spelling and the DNS")
-        ) from None
-    except OSError as error:
-        raise SendError(error.strerror or str(error) or type(error).__name__) from None
-    except ValueError as error:  # the channel cannot encode an address
-        raise SendError(str(error)) from None

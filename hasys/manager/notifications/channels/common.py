@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -26,12 +29,41 @@ class ContentRejected(SendError):
 
 
 class PartialSendError(SendError):
-    """The server deferred some recipients of a mail. The next attempt must go only to those."""
+    """Some recipients did not get the message. The next attempt must go only to those."""
 
     def __init__(self, response: str, finished_recipients: frozenset[str]) -> None:
         super().__init__(response)
         self.finished_recipients = finished_recipients
         """The addresses that the server accepted or rejected permanently."""
+
+
+@contextmanager
+def explaining_errors() -> Iterator[None]:
+    """Convert the errors of a connection to ``SendError``."""
+    try:
+        yield
+    except ssl.SSLCertVerificationError as error:
+        raise SendError(
+            msg(
+                "delivery.certificate_rejected",
+                "certificate verification failed: {output}",
+                output=error.verify_message,
+            )
+        ) from None
+    except TimeoutError:
+        raise SendError(msg("delivery.timed_out", "the server did not respond in time")) from None
+    except ConnectionRefusedError:
+        raise SendError(
+            msg("delivery.connection_refused", "the server refused the connection; check the host and the port")
+        ) from None
+    except socket.gaierror:
+        raise SendError(
+            msg("delivery.host_unknown", "cannot resolve the name of the server; check its spelling and the DNS")
+        ) from None
+    except OSError as error:
+        raise SendError(error.strerror or str(error) or type(error).__name__) from None
+    except ValueError as error:  # the channel cannot encode an address
+        raise SendError(str(error)) from None
 
 
 def format_response(text: bytes | str) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import http.client
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from urllib.parse import urlsplit
 
 from hasys.manager.notifications.channels.common import (
@@ -22,9 +22,19 @@ _MAX_BODY_BYTES = 2000
 
 
 def send_request(
-    method: str, url: str, ca_pem: str, body: bytes = b"", headers: Mapping[str, str] | None = None
+    method: str,
+    url: str,
+    ca_pem: str,
+    body: bytes = b"",
+    headers: Mapping[str, str] | None = None,
+    *,
+    read: Callable[[http.client.HTTPResponse], bytes | str] = lambda response: response.read1(_MAX_BODY_BYTES),
+    redact: Callable[[str], str] = str,
 ) -> str:
-    """Send a request and return the status and the start of the body. Raises ``SendError`` unless the status is 2xx."""
+    """Send a request and return the status and the start of the body. Raises ``SendError`` unless the status is 2xx.
+
+    ``read`` returns the body to show. ``redact`` removes secrets from the other parts of the response.
+    """
     parts = urlsplit(url)
     hostname = parts.hostname or ""
     connection = http.client.HTTPConnection(hostname, parts.port, timeout=TIMEOUT_SECONDS)
@@ -36,15 +46,13 @@ def send_request(
     try:
         connection.request(method, target, body or None, {"User-Agent": "hasys-manager", **(headers or {})})
         with connection.getresponse() as response:
-            text = f"{response.status} {response.reason}: {format_response(response.read1(_MAX_BODY_BYTES))}".rstrip(
-                ": "
-            )
+            text = f"{response.status} {redact(response.reason)}: {format_response(read(response))}".rstrip(": ")
     except http.client.HTTPException as error:
         raise SendError(
             msg(
                 "delivery.http_response_invalid",
                 "invalid HTTP response: {output}",
-                output=error or type(error).__name__,
+                output=redact(str(error)) or type(error).__name__,
             )
         ) from None
     finally:
@@ -55,7 +63,7 @@ def send_request(
                 "delivery.redirected",
                 "{output}: redirected to {url}; use that URL instead",
                 output=text,
-                url=format_response(response.getheader("Location", "?")),
+                url=format_response(redact(response.getheader("Location", "?"))),
             )
         )
     if body and response.status in CONTENT_STATUSES:

@@ -1,6 +1,8 @@
 import { Checkbox, NumberInput, Select, SimpleGrid, TagsInput, TextInput } from '@mantine/core'
 import type { Contact, MailServer } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
+import { CommandFields } from './CommandFields'
+import { HttpFields } from './HttpFields'
 import { MailServerFields } from './MailServerFields'
 import { SecretInput } from './SecretInput'
 import { ServiceFields } from './ServiceFields'
@@ -68,6 +70,10 @@ export function ChannelFields({ channel, mailServer, isNew, onChange }: ChannelF
       )
     case 'service':
       return <ServiceFields service={channel.value} onChange={(url) => update({ url })} />
+    case 'http':
+      return <HttpFields template={channel.value} update={update} />
+    case 'command':
+      return <CommandFields command={channel.value} update={update} />
     case 'webhook':
       return (
         <>

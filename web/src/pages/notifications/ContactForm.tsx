@@ -115,7 +115,7 @@ export function ContactForm({ initial, mailServer, onClose }: ContactFormProps) 
           />
         </SimpleGrid>
       )}
-      {channel !== 'trap' && channel !== 'service' && !usesSharedServer && (
+      {channel !== 'trap' && channel !== 'service' && channel !== 'command' && !usesSharedServer && (
         <AuthorityInput value={contact.authority} onChange={(authority) => update({ authority })} />
       )}
       <details open={!!initial.id}>

@@ -1,8 +1,10 @@
 // The notification channels that the forms support.
 import { create } from '@bufbuild/protobuf'
 import {
+  AlertCommandSchema,
   type Contact,
   HeartbeatSchema,
+  HttpTemplateSchema,
   MailSchema,
   ServiceSchema,
   SyslogSchema,
@@ -10,8 +12,25 @@ import {
   WebhookSchema,
 } from '../../generated/hasys/manager/v1/manager_pb'
 
-export const CHANNELS = ['mail', 'service', 'webhook', 'syslog', 'trap', 'heartbeat'] as const
+export const CHANNELS = [
+  'mail',
+  'service',
+  'http',
+  'command',
+  'webhook',
+  'syslog',
+  'trap',
+  'heartbeat',
+] as const
 export type Channel = (typeof CHANNELS)[number]
+
+export const EMPTY_REQUEST = {
+  method: 'POST',
+  format: 'json',
+  charset: 'utf-8',
+  headers: '',
+  authentication: '',
+}
 
 export function createChannel(channel: Channel, hasMailServer: boolean): Contact['way'] {
   switch (channel) {
@@ -22,6 +41,10 @@ export function createChannel(channel: Channel, hasMailServer: boolean): Contact
       }
     case 'service':
       return { case: channel, value: create(ServiceSchema, { url: {} }) }
+    case 'http':
+      return { case: channel, value: create(HttpTemplateSchema, { ...EMPTY_REQUEST, secret: {} }) }
+    case 'command':
+      return { case: channel, value: create(AlertCommandSchema, { secret: {} }) }
     case 'webhook':
       return { case: channel, value: create(WebhookSchema, { url: {}, key: {} }) }
     case 'syslog':
@@ -40,6 +63,10 @@ export function getDestination({ way: channel }: Contact): string {
       return channel.value.recipients.join(', ')
     case 'service':
       return channel.value.name
+    case 'http':
+      return channel.value.recipients.join(', ') || (channel.value.url.split(/[/?]/)[2] ?? '')
+    case 'command':
+      return [channel.value.program, ...channel.value.recipients].join(', ')
     case 'webhook':
     case 'heartbeat':
       return channel.value.host
