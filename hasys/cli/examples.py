@@ -103,6 +103,10 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys manager install --start --ceiling admin --yes",
         "hasys manager install --start --certificate /etc/ssl/manager.crt --key /etc/ssl/manager.key",
     ],
+    "manager alerts": [
+        "hasys manager alerts --mail kim@example.com --smtp mail.example.com",
+        "hasys manager alerts",
+    ],
     "manager run": ["hasys manager run --data /srv/hasys-manager"],
     "manager ceiling": ["hasys manager ceiling office admin"],
     "manager invite": ["hasys manager invite office --ceiling editor --grant"],

@@ -45,7 +45,7 @@ def plan_local_enrollment(clusters_dir: Path, ceiling: str | None, yes: bool) ->
     if ceiling is None and not context_path().exists():
         return None
     ca = current_cluster_dir() / "ca"
-    name = _enrolled_name(clusters_dir, current_cluster_dir() / "client" / "ca.crt")
+    name = next(iter(find_enrollments(clusters_dir).values()), None)
     if ceiling is None and name is not None:
         return None
     if not (ca / "ca.key").is_file():
@@ -86,11 +86,12 @@ def _ask_for_ceiling() -> str:
     return str(click.prompt(question, type=click.Choice((*reversed(CEILINGS), _NO_ENROLLMENT)), err=True))
 
 
-def _enrolled_name(clusters_dir: Path, ca_certificate: Path) -> str | None:
-    """Return the manager's name in the cluster that has this CA, or None if it is not enrolled there."""
-    for file in clusters_dir.glob("*/ca.crt"):
-        if is_same_cluster(file, ca_certificate):
+def find_enrollments(clusters_dir: Path) -> dict[str, str]:
+    """Return the manager's name in this machine's cluster, by the ID of that cluster. Empty if it is not enrolled."""
+    names = {}
+    for file in sorted(clusters_dir.glob("[!.]*/ca.crt")):
+        if is_same_cluster(file, current_cluster_dir() / "client" / "ca.crt"):
             certificate = read_certificate(file.with_name("client.crt"))
             if organizational_unit(certificate) == "manager":
-                return common_name(certificate)
-    return None
+                names[file.parent.name] = common_name(certificate)
+    return names

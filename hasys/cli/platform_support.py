@@ -21,7 +21,7 @@ LINUX_COMMANDS = frozenset(
         *("cluster patch", "cluster restore", "data volume", "data quarantine", "manager approve"),
         *("node invite", "node leave", "node uninstall", "node upgrade"),
         *("agent", "guard", "health", "telemetry", "command-files", "directory relabel"),
-        *("manager protect", "manager unprotect", "manager snapshot", "manager standby"),
+        *("manager alerts", "manager protect", "manager unprotect", "manager snapshot", "manager standby"),
         *("witness serve", "witness list", "witness add", "witness remove", "witness restart"),
     }
 )

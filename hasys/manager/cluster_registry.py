@@ -297,7 +297,11 @@ class ClusterRegistry:
         await self.follow_stored_clusters()
         while True:
             await asyncio.sleep(SCAN_INTERVAL_SECONDS)
-            await self._follow_new_clusters(at_start=False)
+            await self.follow_joined_clusters()
+
+    async def follow_joined_clusters(self) -> None:
+        """Start following the clusters that were joined from the command line since the last scan."""
+        await self._follow_new_clusters(at_start=False)
 
     async def _follow_new_clusters(self, *, at_start: bool) -> None:
         async with self._add_lock:

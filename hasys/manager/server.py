@@ -54,6 +54,7 @@ from hasys.manager.services.modules import Modules
 from hasys.manager.services.node_metrics import Figures
 from hasys.manager.services.notifications import Notifications
 from hasys.manager.services.second_factor import SecondFactor
+from hasys.manager.services.setup import Setup
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -121,11 +122,18 @@ class Manager:
         self.clusters.on_events.append(self.grant_audit.on_events)
         self.has_current_accounts = True
         """False on a snapshot of the database, in which a missing account may only be newer than the snapshot."""
+        notifiers = NotifierRegistry(settings.data_dir)
+        notifications = Notifications(
+            self.dispatcher, clusters, accounts, visible_groups_predicate, can_operate, notifiers.statuses
+        )
         self.methods = build_method_table(
             service_methods(Door(accounts, sessions, self.second_factors, sign_on, guest), AccessLevel.ANONYMOUS),
             service_methods(
-                Notifiers(NotifierRegistry(settings.data_dir), coordinator, self._notifications, clusters),
+                Notifiers(notifiers, coordinator, self._notifications, clusters),
                 AccessLevel.ANONYMOUS,
+            ),
+            service_methods(
+                Setup(settings.data_dir, notifications, self._notifications, clusters, accounts), AccessLevel.ANONYMOUS
             ),
             service_methods(Own(accounts, sessions, self.second_factors), AccessLevel.OWN_ACCOUNT),
             service_methods(
@@ -167,7 +175,7 @@ class Manager:
                 AccessLevel.USER,
             ),
             service_methods(
-                Notifications(self.dispatcher, clusters, accounts, visible_groups_predicate, can_operate),
+                notifications,
                 AccessLevel.ADMINISTRATOR,
                 silences=AccessLevel.USER,
                 silence=AccessLevel.USER,

@@ -137,7 +137,8 @@ WITHOUT_SCENARIO = {
         manager standby, menu, node backup-setup, node hand-over, node job, node run, node service, node volume,
         store hold, store run, recover, telemetry run, top, witness run, witness serve""",
     "leaves each restart to systemd, an agent or the shared witness, which completes it without the client": """
-        install, join, manager install, manager notifier install, volume verify, witness add, witness restart""",
+        install, join, manager alerts, manager install, manager notifier install,
+        volume verify, witness add, witness restart""",
     "disconnects only a replica that is unused and already out of sync, and can be repeated": """
         volume resolve""",
     "restarts the store itself; see test_renew.py, test_unfinished_restore.py and test_generations.py": """

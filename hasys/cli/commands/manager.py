@@ -15,6 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
 
 _LAZY_COMMANDS = {
+    "alerts": ("hasys.cli.commands.manager_alerts", "alerts"),
     "approve": ("hasys.cli.commands.approve", "approve"),
     "protect": ("hasys.cli.commands.manager_protection", "protect"),
     "unprotect": ("hasys.cli.commands.manager_protection", "unprotect"),
@@ -29,6 +30,8 @@ def manager() -> None:
 
     The web manager is a browser interface for the people who operate services. One manager serves many clusters and can
     run on any machine.
+
+    To get an email when a server or a service fails, run 'hasys manager alerts'.
     """
 
 

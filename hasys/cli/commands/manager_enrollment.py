@@ -141,7 +141,11 @@ def invite(
 
 
 def enroll_in_directory(
-    authority: CertificateAuthority, name: str | None, rights: ManagerRights, choose_directory: Callable[[str], Path]
+    authority: CertificateAuthority,
+    name: str | None,
+    rights: ManagerRights,
+    choose_directory: Callable[[str], Path],
+    on_progress: Callable[[str], None] = echo,
 ) -> None:
     """Enroll a manager, and write its settings into the new directory that is chosen for the cluster's name."""
     cluster = run_with_client(_fetch_cluster_info)
@@ -162,7 +166,7 @@ def enroll_in_directory(
             _register(name, rights, fingerprint(issued.certificate))
     except OSError as error:
         raise ConfigRefused(f"{directory}: {error.strerror}") from None
-    echo(
+    on_progress(
         msg(
             "cli_manager.enrolled",
             "enrolled web manager {name} in cluster {cluster}",

@@ -15,9 +15,8 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
-from hasys.node.installation.manager_systemd_units import SandboxedService
+from hasys.node.installation.manager_systemd_units import NOTIFIER_DIR, NOTIFIER_SERVICE, render_notifier_unit
 
-NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _MANAGER_DATA_OPTION = click.option(
     "--data",
     metavar="DIR",
@@ -34,7 +33,7 @@ _CLUSTER_OPTION = click.option(
 )
 
 
-@click.group(short_help="Send alerts from cluster members while the manager is down.")
+@click.group(short_help="Set up a fallback notifier by hand, such as on a witness.")
 def notifier() -> None:
     """Fallback notifiers run on cluster members and send the alerts while the web manager cannot.
 
@@ -162,8 +161,7 @@ def install(start: bool, remove: bool) -> None:
 
     It runs as a user of its own that can write only to /var/lib/hasys-notifier.
     """
-    service = SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
-    text = service.render_unit(["manager", "notifier", "run", "--data", str(NOTIFIER_DIR)])
+    service, text = NOTIFIER_SERVICE, render_notifier_unit()
     if remove:
         service.remove(echo)
     elif start:

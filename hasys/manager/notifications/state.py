@@ -166,6 +166,18 @@ class NotificationState:
     def contacts_of_mail_server(self) -> list[pb.Contact]:
         return [contact for contact in self.contacts.values() if contact.mail.shared]
 
+    def rules_of_cluster(self, cluster: str) -> list[pb.Rule]:
+        return [
+            rule for rule in self.rules.values() if not rule.off and (not rule.clusters or cluster in rule.clusters)
+        ]
+
+    def alerted_contacts(self, cluster: str) -> list[pb.Contact]:
+        """Return the contacts that get alerts about a cluster."""
+        ids = {contact for rule in self.rules_of_cluster(cluster) for contact in rule.contacts}
+        return [
+            item for item in self.contacts.values() if item.id in ids and not (item.off or item.HasField("heartbeat"))
+        ]
+
     def put_rule(self, rule: pb.Rule) -> None:
         self.rules[rule.id] = rule
         self._writer.put(RULES, id=rule.id, body=rule.SerializeToString())

@@ -14,38 +14,55 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifier.protocol import MAX_RESPONSE_BYTES, Invitation, seal, unseal
+from hasys.manager.protection.settings import load_protection
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Unavailable
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.manager_protection import format_endpoint
 
 TIMEOUT_SECONDS = 3.0
 """The timeout for one exchange."""
-_SYNC_PATH = "/api/hasys.manager.v1.Notifiers/Sync"
 
 
-def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncResponse:
-    """Send this notifier's state and return the manager's response. This call blocks. Raises ``Unavailable``."""
-    nonce, url = secrets.token_hex(16), urlsplit(invitation.url)
-    content = seal(invitation.key, pb.SyncRequest(nonce=nonce, state=state))
-    request = pb.Sealed(cluster=invitation.cluster, name=invitation.name, content=content).SerializeToString()
+def call_manager(url: str, method: str, request: pb.Sealed, timeout: float = TIMEOUT_SECONDS) -> bytes:
+    """Call an RPC whose content is encrypted, and return the content of the response. Raises ``Unavailable``."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the shared key authenticates the manager
     try:
+        parts = urlsplit(url)
         with closing(
-            http.client.HTTPSConnection(url.hostname or "", url.port, timeout=TIMEOUT_SECONDS, context=context)
+            http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout, context=context)
         ) as connection:
-            connection.request("POST", url.path + _SYNC_PATH, request, {"Content-Type": "application/protobuf"})
+            path = f"{parts.path}/api/hasys.manager.v1.{method}"
+            connection.request("POST", path, request.SerializeToString(), {"Content-Type": "application/protobuf"})
             with connection.getresponse() as response:
                 body = response.read(MAX_RESPONSE_BYTES)
         if response.status != 200:
             reason = f"HTTP {response.status}"
             if response.getheader("Content-Type") == "application/protobuf":
                 reason = escape_to_one_line(get_prose(pb.Refusal.FromString(body), "message"))[:200]
-            raise Unavailable(concat(invitation.url, ": ", reason))
-        reply = unseal(invitation.key, pb.Sealed.FromString(body).content, pb.SyncResponse)
+            raise Unavailable(concat(url, ": ", reason))
+        return pb.Sealed.FromString(body).content
     except (OSError, ValueError, http.client.HTTPException, DecodeError) as error:
-        raise Unavailable(f"{invitation.url}: {getattr(error, 'strerror', None) or error}") from None
+        raise Unavailable(f"{url}: {getattr(error, 'strerror', None) or error}") from None
+
+
+def _find_manager_url(invitation: Invitation) -> str:
+    """Return the invitation's URL, or the virtual IP if that manager has been protected since."""
+    protection = load_protection()
+    if protection is not None and invitation.url in protection.emergency_urls.values():
+        return f"https://{format_endpoint(protection.address, protection.port)}"
+    return invitation.url
+
+
+def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncResponse:
+    """Send this notifier's state and return the manager's response. This call blocks. Raises ``Unavailable``."""
+    nonce = secrets.token_hex(16)
+    content = seal(invitation.key, pb.SyncRequest(nonce=nonce, state=state))
+    request = pb.Sealed(cluster=invitation.cluster, name=invitation.name, content=content)
+    response = call_manager(_find_manager_url(invitation), "Notifiers/Sync", request)
+    reply = unseal(invitation.key, response, pb.SyncResponse)
     if reply is None or reply.reply_to != nonce:
         raise Unavailable(
             msg(

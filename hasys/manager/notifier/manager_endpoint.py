@@ -70,18 +70,8 @@ class Notifiers:
 
         A notifier never gets the secrets of another cluster's contacts.
         """
-        rules = [
-            item
-            for item in self._store.rules.values()
-            if not item.off and (not item.clusters or cluster in item.clusters)
-        ]
-        contact_ids = {contact for rule in rules for contact in rule.contacts}
         # Heartbeats and daily reports show that the manager is running, so a notifier must not send them.
-        contacts = [
-            item
-            for item in self._store.contacts.values()
-            if item.id in contact_ids and not (item.off or item.HasField("heartbeat"))
-        ]
+        contacts, rules = self._store.alerted_contacts(cluster), self._store.rules_of_cluster(cluster)
         settings = pb.NotifierSettings(
             contacts=contacts, rules=rules, peers={item.name: item.port for item in peers},
             peer_key=derive_peer_key(peers),

@@ -31,6 +31,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused, Unavailable
 from hasys.util.files import create_and_sync_file, replace_file
+from hasys.util.staged_directory import staged_settings_directory
 from hasys.v1 import objects_pb2 as objects
 
 log = logging.getLogger("hasys.notifier")
@@ -71,6 +72,20 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
         )
     create_and_sync_file(directory / _TOKEN_FILE, invitation.token())
     return invitation
+
+
+async def create_state(directory: Path, invitation: Invitation, client_files: Mapping[str, str]) -> None:
+    """Set up a notifier in an empty directory, with the manager's current contacts. Raises ``Unavailable``."""
+    state = pb.SenderState(name=invitation.name)
+    response = await run_in_thread(partial(manager_and_peer_connections.sync_with_manager, invitation, state))
+    with staged_settings_directory(DataDirectory(directory).clusters_dir / invitation.cluster) as staging:
+        for name, text in client_files.items():
+            create_and_sync_file(staging / Path(name).name, text)
+    async with open_state(directory) as store:
+        for contact in response.settings.contacts:
+            store.put_contact(contact)
+        await store.flush()
+    create_and_sync_file(directory / _TOKEN_FILE, invitation.token())
 
 
 def read_invitation(directory: Path) -> Invitation:

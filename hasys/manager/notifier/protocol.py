@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import hmac
 import json
 from contextlib import suppress
 from dataclasses import asdict, dataclass
@@ -82,14 +83,20 @@ def ca_digest(certificate: Path) -> str:
     return hashlib.sha256(content).hexdigest()[:32]
 
 
+def derive_setup_key(data_directory: Path) -> str:
+    """Return the key of the ``Setup`` service. Only root and the manager can read the file that it comes from."""
+    digest = hmac.digest((data_directory / "notifications.key").read_bytes(), b"alert setup", "sha256")
+    return base64.urlsafe_b64encode(digest).decode()
+
+
 def seal(key: str, message: Message) -> bytes:
     """Encrypt and authenticate a message with a shared key."""
     return Fernet(key).encrypt(message.SerializeToString())
 
 
-def unseal(key: str, content: bytes, message_type: type[_Message]) -> _Message | None:
-    """Return the message, or None if it was not sealed with this key."""
+def unseal(key: str, content: bytes, message_type: type[_Message], max_age: int | None = None) -> _Message | None:
+    """Return the message, or None if it was not sealed with this key, or not in the last ``max_age`` seconds."""
     try:
-        return message_type.FromString(Fernet(key).decrypt(content))
+        return message_type.FromString(Fernet(key).decrypt(content, max_age))
     except (InvalidToken, DecodeError):
         return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -14,9 +15,12 @@ from cryptography.fernet import Fernet
 from hasys.config import DNS_LABEL
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.notifier.protocol import Invitation, ca_digest
+from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.util.files import replace_file
+
+_CONNECTED_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +100,16 @@ class NotifierRegistry:
             return self._path(entry, "seen").stat().st_mtime
         except FileNotFoundError:
             return None
+
+    def statuses(self) -> list[pb.NotifierStatus]:
+        cutoff = time.time() - _CONNECTED_SECONDS
+        return [
+            pb.NotifierStatus(
+                cluster=entry.cluster, name=entry.name, connected=(self.last_seen_at(entry) or 0) > cutoff
+            )
+            for entry in self.entries()
+            if not entry.revoked
+        ]
 
     def _resolve_cluster(self, requested: str) -> str:
         cluster_ids = sorted(path.parent.name for path in self._data_dir.clusters_dir.glob("[!.]*/client.yaml"))

@@ -6,6 +6,7 @@ import os
 import shlex
 import sys
 from dataclasses import dataclass
+from importlib.util import find_spec
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
@@ -15,6 +16,9 @@ from hasys.node.installation import unit_files
 from hasys.util import systemd
 from hasys.util.systemd import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
+
+NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
+_LIBRARIES = ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2")
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,3 +137,21 @@ WantedBy=multi-user.target
                     "first",
                 )
             )
+
+
+NOTIFIER_SERVICE = SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
+
+
+def render_notifier_unit() -> str:
+    return NOTIFIER_SERVICE.render_unit(["manager", "notifier", "run", "--data", str(NOTIFIER_DIR)])
+
+
+def describe_missing_libraries() -> str:
+    """Return how to install the libraries of the manager and the notifier, or "" if this machine has them."""
+    if all(map(find_spec, _LIBRARIES)):
+        return ""
+    return msg(
+        "manager_protection.extra_missing",
+        "the libraries of the web manager are not installed; run: {command}",
+        command=f"{sys.executable} -m pip install 'hasys[manager]'",
+    )

@@ -9,7 +9,6 @@ import socket
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from importlib.util import find_spec
 from pathlib import Path
 
 from hasys import __version__
@@ -26,7 +25,7 @@ from hasys.model.manager_protection import (
 )
 from hasys.model.service_protection import Findings, Prerequisites
 from hasys.node.installation import unit_files
-from hasys.node.installation.manager_systemd_units import SandboxedService
+from hasys.node.installation.manager_systemd_units import SandboxedService, describe_missing_libraries
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
@@ -37,7 +36,6 @@ from hasys.workflows.progress import ignore_progress
 
 _MANAGER = SandboxedService("hasys-manager", "manager: web interface")
 _STANDBY = SandboxedService("hasys-manager-standby", "manager: redirect and emergency instance")
-_LIBRARIES = ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2")
 
 
 def start_standby() -> None:
@@ -78,12 +76,8 @@ def _find_obstacles(request: ManagerCheck, node: str) -> Iterator[str]:
             other=protection.version,
             node=request.source,
         )
-    if not all(map(find_spec, _LIBRARIES)):
-        yield msg(
-            "manager_protection.extra_missing",
-            "the libraries of the web manager are not installed; run: {command}",
-            command=f"{sys.executable} -m pip install 'hasys[manager]'",
-        )
+    if missing := describe_missing_libraries():
+        yield missing
     status = show_unit(MANAGER_UNIT)
     if current is not None and (current.cluster, current.group) == (protection.cluster, protection.group):
         return

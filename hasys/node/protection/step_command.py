@@ -13,6 +13,7 @@ from hasys.api.schema.node_steps.base import (
 from hasys.config import NodeConfig
 from hasys.manager.protection.settings import load_protection
 from hasys.model.service_protection import Findings, Handback, Prerequisites
+from hasys.node.installation import notifier_service
 from hasys.node.protection import job_steps, manager_steps, path_changes
 from hasys.node.protection.handback import hand_back, remove_metadata_of
 from hasys.node.protection.obstacles import check_other_writers
@@ -68,6 +69,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             service_steps.manager_install.handled_by(lambda protection: manager_steps.install(protection, node)),
             service_steps.manager_start.handled_by(manager_steps.start_standby),
             service_steps.manager_remove.handled_by(manager_steps.remove),
+            *notifier_service.get_handlers(config).items(),
             *path_changes.get_handlers(config.data_dir, config.name).items(),
         )
     )

@@ -14,7 +14,11 @@ from tests.support.messages import english, has_message
 
 __all__ = ["app", "manager"]
 pytestmark = pytest.mark.anyio
-PUBLIC_METHODS = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"), "Notifiers": ("Sync",)}
+PUBLIC_METHODS = {
+    "Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"),
+    "Notifiers": ("Sync",),
+    "Setup": ("Alerts",),
+}
 USER_METHODS = {
     "Own": ("Confirm", "ChangePassword", "Set", "ListSessions", "EndSession"),
     "SecondFactor": ("Get", "Begin", "Enable", "Disable", "ReplaceRecoveryCodes"),

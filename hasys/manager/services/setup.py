@@ -1,0 +1,78 @@
+"""The ``Setup`` service, through which ``hasys manager alerts`` changes a running manager."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from hasys.api.schema.errors import Denied
+from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.cluster_registry import ClusterRegistry
+from hasys.manager.data_directory import DataDirectory
+from hasys.manager.notifications.state import NotificationState
+from hasys.manager.notifier.protocol import PEER_PORT, derive_setup_key, seal, unseal
+from hasys.manager.notifier.registry import NotifierRegistry
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.services.notifications import Notifications
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
+
+_MAX_REQUEST_AGE_SECONDS = 60
+_COMMAND_USER = User("hasys manager", administrator=True)
+
+
+class Setup:
+    """Serves root on the manager's machine, who has no account and may act before the first administrator exists."""
+
+    def __init__(
+        self,
+        data_dir: DataDirectory,
+        notifications: Notifications,
+        store: NotificationState,
+        clusters: ClusterRegistry,
+        accounts: AccountStore,
+    ) -> None:
+        self._data_dir = data_dir
+        self._registry = NotifierRegistry(data_dir)
+        self._notifications = notifications
+        self._store = store
+        self._clusters = clusters
+        self._accounts = accounts
+
+    async def alerts(self, sealed: pb.Sealed, requester: Requester) -> pb.Sealed:
+        key, request = "", None
+        with suppress(OSError):
+            key = await asyncio.to_thread(derive_setup_key, self._data_dir.path)
+            request = unseal(key, sealed.content, pb.AlertSetupRequest, _MAX_REQUEST_AGE_SECONDS)
+        if request is None:
+            raise Denied(msg("alert_setup.denied", "only root on the web manager's machine may set up alerts this way"))
+        await self._clusters.follow_joined_clusters()  # The command may have enrolled the manager a moment ago.
+        cluster, response = self._clusters.find(request.cluster).id, pb.AlertSetupResponse()
+        root = Requester(requester.address, user=_COMMAND_USER)
+        if request.HasField("contact"):
+            await self._put_mail_contact(request.contact, root)
+        elif request.invite:
+            invitation = await asyncio.to_thread(self._registry.invite, request.invite, cluster, request.url, PEER_PORT)
+            response.token = invitation.token()
+            action = msg("audit.notifier_invited", "invited a fallback notifier on {node}", node=request.invite)
+            await self._accounts.audit(root.name, action, root.address)
+        elif request.revoke:
+            await asyncio.to_thread(self._registry.revoke, request.revoke, cluster)
+            action = msg("audit.notifier_revoked", "revoked the fallback notifier on {node}", node=request.revoke)
+            await self._accounts.audit(root.name, action, root.address)
+        response.contacts.extend(contact.name for contact in self._store.alerted_contacts(cluster))
+        notifiers = await asyncio.to_thread(self._registry.statuses)
+        response.notifiers.extend(notifier.name for notifier in notifiers if notifier.cluster == cluster)
+        return pb.Sealed(content=seal(key, response))
+
+    async def _put_mail_contact(self, new: pb.Contact, root: Requester) -> None:
+        """Add or update a contact. Its server becomes the shared one, unless that would affect other contacts."""
+        contact = pb.Contact()
+        contact.CopyFrom(next((old for old in self._store.contacts.values() if old.name == new.name), new))
+        contact.mail.CopyFrom(new.mail)
+        contact.authority, contact.off = new.authority, False
+        users = [user.name for user in self._store.contacts_of_mail_server()]
+        if not new.mail.shared and (self._store.mail_server is None or users == [new.name]):
+            await self._notifications.put_mail_server(pb.MailServer(mail=new.mail, authority=new.authority), root)
+            contact.mail.shared = True
+        await self._notifications.put_contact(contact, root)
