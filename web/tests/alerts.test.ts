@@ -6,7 +6,13 @@ import { expect, test } from 'vitest'
 import { type ClusterNewsSchema, LiveSchema } from '../src/generated/hasys/manager/v1/manager_pb'
 import { getFormatter } from '../src/i18n/format'
 import { describeCauses, describeNextStep, describeTitle } from '../src/layout/alertText'
-import { FAILOVER_SHOWN_MS, getAlarmCauses, getAlerts, updateDueTimes } from '../src/state/alerts'
+import {
+  combineAlerts,
+  FAILOVER_SHOWN_MS,
+  getAlarmCauses,
+  getAlerts,
+  updateDueTimes,
+} from '../src/state/alerts'
 import { applyMessage, EMPTY_SNAPSHOT, getReach } from '../src/state/snapshot'
 
 const NOW = 1_780_000_000_000
@@ -71,8 +77,8 @@ test('a lost quorum is one alert that names the groups that should be serving', 
   const groups = [group('db', { heldBy: 'n1' }), group('old', { ...down, stopped: true }), group('web', down)]
   const cluster = { view: { quorum: false }, nodes: [{ name: 'n2', state: 'Lost' }] }
   expect(textsOf(groups, cluster).slice(0, -1)).toEqual([
-    'Cluster shop has lost its quorum',
-    'Unreachable nodes: n2. Not serving: web. Still serving: db.',
+    'Cluster shop has lost its quorum. n2 is down or unreachable',
+    'Not serving: web. Still serving: db.',
   ])
 })
 
@@ -138,4 +144,21 @@ test('the data is live only as far as the clusters respond', () => {
   expect(getReach(silent)).toBe('noResponse')
   expect(getReach(withCluster('Viewer'))).toBe('partlyLive')
   expect(getReach(withCluster(''))).toBe('noResponse')
+})
+
+test('a lost node and its consequences make one banner, which hides no other cause', () => {
+  const cluster = { nodes: [{ name: 'n2', state: 'Lost' }] }
+  const bannersOf = (...groups: ReturnType<typeof group>[]) =>
+    combineAlerts(alertsOf(groups, cluster)).map(({ alert, consequences }) =>
+      [alert, ...consequences].map(({ kind }) => kind).join(),
+    )
+  const lastFailover = { time: timestampFromMs(NOW), node: 'n1' }
+  const moved = group('db', { redundant: false, alone: 'n2: Lost' }, { lastFailover })
+  expect(bannersOf(moved)).toEqual(['alone,failover'])
+  expect(textsOf([moved], cluster)).not.toContain('n2: Lost')
+  expect(bannersOf(moved, group('web', down))).toEqual(['down,alone,failover'])
+  expect(bannersOf(moved, group('web', down, acknowledged))).toEqual(['down', 'alone,failover'])
+  const behind = group('mail', { redundant: false, alone: 'n3 is behind', hindered: { n3: 'behind' } })
+  expect(bannersOf(behind, group('web', down))).toEqual(['down', 'alone'])
+  expect(textsOf([behind], cluster)).toContain('n3 is behind')
 })

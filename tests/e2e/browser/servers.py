@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from playwright.sync_api import Locator, Page, expect
 
 from hasys.lab.shell import until
+from tests.e2e.browser.navigation import open_view
 from tests.e2e.browser.page_texts import page_text
 
 TASK_SECONDS = 180.0
@@ -39,7 +40,7 @@ def click(page: Page, language: str, key: str, /, **values: str) -> None:
 
 def open_nodes(page: Page, language: str, node: str = "") -> None:
     """Open the list of nodes from the menu, and then the page of ``node`` if it is given."""
-    page.get_by_role("navigation").get_by_role("link", name=page_text(language, "menu.nodes"), exact=True).click()
+    open_view(page, language, "menu.nodes")
     if node:
         page.get_by_role("table").get_by_role("link", name=node, exact=True).click()
 

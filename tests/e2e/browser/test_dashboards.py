@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 @proves("F8")
 def test_side_by_side_view_shows_selected_groups_and_can_be_shared_by_link(page: Page, context: BrowserContext) -> None:
     visit(page, "/side")
-    tiles = page.get_by_role("main").get_by_role("listitem").filter(has=page.get_by_role("link"))
+    tiles = page.get_by_role("main").get_by_role("listitem").filter(has=page.get_by_role("figure"))
     choice = page.get_by_role("combobox", name="Select groups")
     choice.fill("report")
     page.get_by_role("option", name="demo/report").click()

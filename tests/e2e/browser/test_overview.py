@@ -46,9 +46,22 @@ def test_overview_shows_failover_and_recovery_live_after_a_power_loss(page: Page
     row = page.get_by_role("row").filter(has_text="10.77.0.100")
     expect(row).to_contain_text(standby)
     expect(row).to_contain_text("Not redundant")
+    banner = page.get_by_role("region", name="Alerts").locator("[data-level]")
+    expect(banner).to_have_text([re.compile(f"{active} is down or unreachable.*web failed over to {standby}")])
+    expect(row).to_contain_text(f"No standby until {active} is back")
     page.get_by_role("button", name=f"Power on {active}").click()
     expect(row).to_contain_text("Healthy", timeout=60_000)
     assert cluster.wait_redundant("web") == standby
+
+
+def test_views_of_the_overview_share_the_search_and_the_menu_entry(page: Page) -> None:
+    page.get_by_role("searchbox").fill("report")
+    expect(page).to_have_url(re.compile("find=report"))
+    for view, path, row in (("Nodes", "nodes", "n2"), ("Clusters", "clusters", "demo"), ("Groups", "", "report")):
+        page.get_by_role("list", name="Views").get_by_role("link", name=view).click()
+        expect(page).to_have_url(re.compile(rf"/{path}\?find=report$"))
+        expect(page.get_by_role("table").locator("a.name")).to_have_text([row])
+        expect(page.get_by_role("navigation").locator("[aria-current=page]")).to_have_text("Overview")
 
 
 def test_interrupted_command_is_named_after_a_power_loss_of_all_members(page: Page, cluster: Cluster) -> None:

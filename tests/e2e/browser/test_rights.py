@@ -131,6 +131,10 @@ def test_viewer_of_one_group_receives_nothing_of_another_group(log_in_as: LogInA
     requests = []
     viewer.on("requestfinished", lambda request: requests.append(request))
     menu = [link.get_attribute("href") or "" for link in viewer.get_by_role("navigation").get_by_role("link").all()]
+    menu += [
+        link.get_attribute("href") or "" for link in viewer.get_by_role("list", name="Views").get_by_role("link").all()
+    ]
+    assert "/monitoring" in menu
     details = ["/clusters/demo/nodes/n2", "/clusters/demo/groups/web", "/clusters/demo/groups/web/settings"]
     for path in (*(path for path in menu if not path.startswith("/help")), *details):
         requests.clear()

@@ -32,7 +32,9 @@ export function ProtectionChecklist({
     [cluster.view?.quorum ?? false, t(cluster.view?.quorum ? 'protection.quorum' : 'protection.noQuorum')],
     [
       canFailOver(view),
-      canFailOver(view) ? failoverText.describeFailover(cluster.id, view) : failoverText.describeRisk(view),
+      canFailOver(view)
+        ? failoverText.describeFailover(cluster.id, view)
+        : failoverText.describeRisk(cluster.id, view),
     ],
   ]
   if (isAutoFailoverOff(view)) checks.push([false, t('protection.manual')])

@@ -2,6 +2,7 @@
 import { durationMs } from '@bufbuild/protobuf/wkt'
 import { useMemo } from 'react'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
+import { getLostStandbys } from '../state/alerts'
 import { getNodes } from '../state/liveStore'
 import { getFirstStandbys } from '../state/sites'
 import { useI18n } from './format'
@@ -19,12 +20,14 @@ export function useFailoverText() {
     const { t, duration } = i18n
     return {
       /** Explain why the group would not survive the loss of its node. */
-      describeRisk(view: GroupView): string {
+      describeRisk(clusterId: string, view: GroupView): string {
         if (view.heldBy) return t('failover.noQuorum')
         if (view.stopped) return view.reason || t('failover.stopped')
         if (view.inMaintenance) return t('failover.maintenance')
         if (view.paused) return t('failover.paused')
         if (view.failoverMode === 'Manual') return t('failover.manual')
+        const lost = getLostStandbys({ nodes: getNodes(clusterId) }, view)
+        if (lost.length) return t('failover.untilBack', { names: lost.join(', '), count: lost.length })
         return view.alone || view.reason || t('failover.alone')
       },
       /** Describe which nodes would take over, and within what time. */

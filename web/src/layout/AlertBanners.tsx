@@ -4,12 +4,13 @@ import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
 import { useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
-import type { Alert } from '../state/alerts'
+import { type Alert, combineAlerts, type Incident } from '../state/alerts'
 import { useDismissals } from '../state/dismissals'
 import { useSnapshot } from '../state/liveStore'
 import { clusterPath, groupBackupsPath, groupPath, recoveryPath } from '../state/url'
 import {
   describeCauses,
+  describeConsequence,
   describeNextStep,
   describeTitle,
   getLastFailoverTime,
@@ -47,11 +48,12 @@ export function AlertBanners({ alerts, pageClusterId }: { alerts: Alert[]; pageC
   // Outside the overview, a critical alert hides the lesser ones, so that the page itself stays in view.
   const criticalCount = path === '/' ? 0 : relevant.filter((alert) => alert.level === 'critical').length
   const limit = Math.min(criticalCount || MAX_ALERTS, MAX_ALERTS)
-  const hidden = relevant.length - limit
+  const incidents = combineAlerts(relevant)
+  const hidden = incidents.length - limit
   return (
     <section className={classes.list} aria-label={t('alert.region')}>
-      {(expanded ? relevant : relevant.slice(0, limit)).map((alert) => (
-        <AlertBanner key={alert.key} alert={alert} />
+      {(expanded ? incidents : incidents.slice(0, limit)).map((incident) => (
+        <AlertBanner key={incident.alert.key} {...incident} />
       ))}
       {hidden > 0 && (
         <p className="small">
@@ -76,7 +78,7 @@ function getTargetPath(alert: Alert): string {
   return rows[0] && !isClusterAlert(alert) ? groupPath(cluster.id, rows[0].name) : clusterPath(cluster.id)
 }
 
-function AlertBanner({ alert }: { alert: Alert }) {
+function AlertBanner({ alert, consequences }: Incident) {
   const i18n = useI18n()
   const { t, time } = i18n
   const [path] = useLocation()
@@ -111,6 +113,9 @@ function AlertBanner({ alert }: { alert: Alert }) {
         {(showsAllCauses ? causes : causes.slice(0, MAX_CAUSES)).map((cause) => (
           <p key={cause}>{cause}</p>
         ))}
+        {consequences.map((consequence) => (
+          <p key={consequence.key}>{describeConsequence(consequence, snapshot.time, i18n)}</p>
+        ))}
         <p className={classes.actions}>
           {acknowledged ? (
             <span>{t('alert.handled', { names: handlers.join(', ') })}</span>
@@ -124,6 +129,11 @@ function AlertBanner({ alert }: { alert: Alert }) {
           {target !== path && !isExplained && (
             <Link href={target} className={classes.action}>
               {t(isAboutBackups(alert) ? 'data.open' : `alert.${kind === 'unreachable' ? 'inspect' : link}`)}
+            </Link>
+          )}
+          {path !== '/moves' && consequences.some((consequence) => consequence.kind === 'failover') && (
+            <Link href="/moves" className={classes.action}>
+              {t('alert.timeline')}
             </Link>
           )}
           {causes.length > MAX_CAUSES && !showsAllCauses && (

@@ -11,7 +11,7 @@ import { Logo } from '../components/Logo'
 import { NotFound } from '../components/NotFound'
 import { Door } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
-import { PAGES } from '../pages'
+import { findPage, PAGES } from '../pages'
 import { prefetchPages } from '../pages/lazyPage'
 import { useIsStale } from '../state/liveStore'
 import { useUrlParam } from '../state/url'
@@ -22,6 +22,7 @@ import { Banners, LiveIndicator } from './Banners'
 import { DemoControls } from './DemoControls'
 import { ErrorBoundary } from './ErrorBoundary'
 import { HelpButton, HelpMenuItem } from './HelpButton'
+import { OverviewHeader } from './OverviewHeader'
 import { LanguageToggle, ThemeToggle } from './Preferences'
 import { SearchButton } from './SearchButton'
 import { Sidebar } from './Sidebar'
@@ -93,6 +94,7 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
         <Banners managerUpgraded={managerUpgraded} />
         <div className={stale ? 'stale' : undefined}>
           <ErrorBoundary path={path}>
+            {findPage(path)?.view && <OverviewHeader />}
             <Suspense fallback={<PageLoader />}>
               <PageRoutes />
             </Suspense>

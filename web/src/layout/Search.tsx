@@ -81,9 +81,11 @@ function useSearchTargets(): (SpotlightActionData & { keywords?: string })[] {
   const { administrator } = useVisitor()
   const snapshot = useSnapshot()
   return useMemo(() => {
-    const pages = PAGES.filter((route) => route.menu && (administrator || !route.adminOnly)).map((route) => ({
+    const pages = PAGES.filter(
+      (route) => (route.menu ?? route.view) && (administrator || !route.adminOnly),
+    ).map((route) => ({
       id: route.path,
-      label: t(`menu.${route.menu}`),
+      label: t(`menu.${route.menu ?? route.view}`),
       leftSection: route.icon && <route.icon size={18} />,
       onClick: () => navigate(route.path),
     }))

@@ -4,7 +4,7 @@ import { useMemo, useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import { HealthDot } from '../components/Health'
 import { useI18n } from '../i18n/format'
-import { PAGES } from '../pages'
+import { findPage, PAGES } from '../pages'
 import { getClusterCondition, getGroupRowsByCluster, getWorstCondition } from '../state/health'
 import { helpUrl } from '../state/help'
 import { useSnapshot } from '../state/liveStore'
@@ -20,6 +20,7 @@ export function Sidebar() {
   const { t, language } = useI18n()
   const { administrator } = useVisitor()
   const [path] = useLocation()
+  const menuPath = findPage(path)?.view ? '/' : path
   const [filter, setFilter] = useState('')
   const snapshot = useSnapshot()
   const groups = useMemo(() => getGroupRowsByCluster(snapshot), [snapshot])
@@ -33,7 +34,11 @@ export function Sidebar() {
           {PAGES.filter((route) => route.menu && (administrator || !route.adminOnly)).map(
             ({ path: href, menu, icon: Icon }) => (
               <li key={href}>
-                <Link href={href} className={classes.item} aria-current={path === href ? 'page' : undefined}>
+                <Link
+                  href={href}
+                  className={classes.item}
+                  aria-current={menuPath === href ? 'page' : undefined}
+                >
                   {Icon && <Icon size={18} aria-hidden />}
                   {t(`menu.${menu}`)}
                 </Link>

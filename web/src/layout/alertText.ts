@@ -1,6 +1,12 @@
 // The sentences of an alert: what has happened, why, and what to do next.
 import type { useI18n } from '../i18n/format'
-import { type Alert, getActiveNodes, getFailoverTime, getLostNodes } from '../state/alerts'
+import {
+  type Alert,
+  getActiveNodes,
+  getAffectedNodes,
+  getFailoverTime,
+  getLostStandbys,
+} from '../state/alerts'
 import { getBackupProblems } from '../state/backups'
 import type { GroupRow } from '../state/health'
 
@@ -22,21 +28,16 @@ export const getLastFailoverTime = (alert: Alert) => Math.max(0, ...alert.rows.m
 /** Return whether the alert is about the cluster as a whole. */
 export const isClusterAlert = ({ kind }: Alert) => ['sites', 'quorum', 'unreachable', 'nodes'].includes(kind)
 
-/** Return the lost nodes that the alert concerns. */
-function getAffectedNodes({ kind, cluster, rows }: Alert): string[] {
-  return getLostNodes(cluster).filter(
-    (node) => kind === 'nodes' || rows.some(({ view }) => node in view.nodes || node in view.hindered),
-  )
-}
-
 /** Return the headline. It names the lost nodes, which may be running behind a broken link. */
 export function describeTitle(alert: Alert, now: number, i18n: I18n): string {
   const problem = describeProblem(alert, now, i18n)
-  const lost = ['down', 'degraded', 'alone', 'nodes'].includes(alert.kind) ? getAffectedNodes(alert) : []
+  const lost = ['quorum', 'down', 'degraded', 'alone', 'nodes'].includes(alert.kind)
+    ? getAffectedNodes(alert)
+    : []
   if (!lost.length) return problem
   const nodes = i18n.t('alert.nodesDown', { count: lost.length, names: listNames(lost, i18n) })
   // A browser tab shows only the first words, so the worse news comes first.
-  return alert.kind === 'down' ? `${problem}. ${nodes}` : `${nodes}. ${problem}`
+  return alert.level === 'critical' ? `${problem}. ${nodes}` : `${nodes}. ${problem}`
 }
 
 function describeProblem(alert: Alert, now: number, { t, ago }: I18n): string {
@@ -51,11 +52,19 @@ function describeProblem(alert: Alert, now: number, { t, ago }: I18n): string {
   })
 }
 
-function getGroupCause({ kind }: Alert, { view, details }: GroupRow, i18n: I18n): string {
+/** Return one line for an alert that is shown in the banner of its cause. */
+export function describeConsequence(alert: Alert, now: number, i18n: I18n): string {
+  const problem = describeProblem(alert, now, i18n)
+  return alert.rows.length > 1 ? `${problem}: ${listNames(getNames(alert.rows), i18n)}` : problem
+}
+
+/** Return the cause, or an empty string if the headline has already named it. */
+function getGroupCause({ kind, cluster }: Alert, { view, details }: GroupRow, i18n: I18n): string {
   if (kind === 'split') return i18n.t('alert.splitCause', { names: getActiveNodes(view).join(', ') })
   if (kind === 'failover') return details.lastFailover?.cause ?? ''
   if (kind === 'massChange') return i18n.t('alert.massChangeCause')
   if (kind === 'backup') return getBackupProblems(view)[0] ?? i18n.t('data.overdue')
+  if (kind === 'alone' && getLostStandbys(cluster, view).length) return ''
   if (kind === 'alone') return view.alone || view.reason || i18n.t('failover.alone')
   return view.reason || i18n.translateLabel(view.phase)
 }
@@ -73,7 +82,6 @@ export function describeCauses(alert: Alert, i18n: I18n): string[] {
   if (kind === 'nodes') return []
   if (kind === 'quorum') {
     const lists = {
-      lostNodes: getLostNodes(cluster),
       downGroups: getNames(rows.filter((row) => !row.view.heldBy)),
       servingGroups: getNames(rows.filter((row) => row.view.heldBy)),
     }
@@ -92,8 +100,9 @@ export function describeCauses(alert: Alert, i18n: I18n): string[] {
   return [...rowsByCause]
     .sort(([, a], [, b]) => b.length - a.length)
     .map(([cause, affected]) =>
-      rows.length > 1 ? `${listNames(getNames(affected), i18n)} — ${cause}` : cause,
+      rows.length > 1 ? [listNames(getNames(affected), i18n), cause].filter(Boolean).join(' — ') : cause,
     )
+    .filter(Boolean)
 }
 
 /** Return the recommended action, or an empty string if none is needed. */

@@ -1,4 +1,3 @@
-import { Title } from '@mantine/core'
 import { useMemo } from 'react'
 import { Link } from 'wouter'
 import { AddCluster } from '../components/AddCluster'
@@ -15,8 +14,9 @@ import {
   getGroupRowsByCluster,
 } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
+import { matchesQuery, matchesWords } from '../state/overview'
 import { type Cluster, isAccessDenied } from '../state/snapshot'
-import { clusterPath } from '../state/url'
+import { clusterPath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
 interface Row {
@@ -43,23 +43,26 @@ export default function Clusters() {
       (a, b) => compareConditions(a.condition, b.condition) || a.cluster.name.localeCompare(b.cluster.name),
     )
   }, [snapshot])
+  const [query] = useUrlParam('find')
+  const isShown = ({ cluster, groups }: Row) =>
+    matchesWords([cluster.name, ...cluster.nodes.keys()], query) ||
+    groups.some((group) => matchesQuery(group, query))
   const columns = useColumns()
   return (
     <div className="stack">
-      <div className="row apart">
-        <Title order={1} size="h3">
-          {t('menu.clusters')}
-        </Title>
-        {administrator && <AddCluster />}
-      </div>
+      {administrator && (
+        <div className="row">
+          <AddCluster />
+        </div>
+      )}
       <Table
         label={t('menu.clusters')}
-        rows={rows}
+        rows={rows.filter(isShown)}
         columns={columns}
         getRowKey={(row) => row.cluster.id}
         getRowHref={(row) => clusterPath(row.cluster.id)}
         isRowStale={(row) => row.condition === 'silent'}
-        empty={snapshot.time ? t('clusters.none') : t('layout.loading')}
+        empty={snapshot.time ? t(rows.length ? 'layout.noResults' : 'clusters.none') : t('layout.loading')}
       />
       <ManagerProtection />
     </div>

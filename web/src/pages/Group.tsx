@@ -243,7 +243,7 @@ function StatusSummary({
     : view.active
       ? canFailOver(view)
         ? failoverText.describeFailover(clusterId, view)
-        : failoverText.describeRisk(view)
+        : failoverText.describeRisk(clusterId, view)
       : ''
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '110ch' }} aria-live="polite">

@@ -1,8 +1,7 @@
-import { Alert, Button, Checkbox, Menu, TextInput, Title } from '@mantine/core'
+import { Alert, Button, Checkbox, Menu } from '@mantine/core'
 import { useMediaQuery } from '@mantine/hooks'
 import IconDownload from '@tabler/icons-react/icons/IconDownload'
 import IconLayoutGrid from '@tabler/icons-react/icons/IconLayoutGrid'
-import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import { useMutation } from '@tanstack/react-query'
 import { useMemo } from 'react'
 import { Link, useLocation } from 'wouter'
@@ -32,7 +31,7 @@ export default function Monitoring() {
   const stale = useIsStale()
   const narrow = useMediaQuery('(max-width: 1199px)', false, { getInitialValueInEffect: false })
   const [, navigate] = useLocation()
-  const [find, setFind] = useUrlParam('find')
+  const [find] = useUrlParam('find')
   const [selected, setSelected] = useUrlParam('groups')
   // biome-ignore lint/correctness/useExhaustiveDependencies: the rest of the snapshot changes with every message
   const rows = useMemo(
@@ -43,48 +42,35 @@ export default function Monitoring() {
   const download = useExport(rows)
   return (
     <div className="stack">
-      <div className="row wrap apart">
-        <Title order={1} size="h3">
-          {t('menu.monitoring')}
-        </Title>
-        <div className="row wrap">
-          <Button
-            variant="default"
-            leftSection={<IconLayoutGrid size={16} aria-hidden />}
-            disabled={!selected}
-            onClick={() => navigate(`/side?${new URLSearchParams({ groups: selected })}`)}
-          >
-            {t('menu.side')}
-          </Button>
-          <Menu position="bottom-end">
-            <Menu.Target>
-              <Button
-                variant="default"
-                leftSection={<IconDownload size={16} aria-hidden />}
-                loading={download.isPending}
-              >
-                {t('history.export')}
-              </Button>
-            </Menu.Target>
-            <Menu.Dropdown>
-              {FORMATS.map(([format, name]) => (
-                <Menu.Item key={format} onClick={() => download.mutate(format)}>
-                  {name}
-                </Menu.Item>
-              ))}
-            </Menu.Dropdown>
-          </Menu>
-        </div>
+      <div className="row wrap">
+        <Button
+          variant="default"
+          leftSection={<IconLayoutGrid size={16} aria-hidden />}
+          disabled={!selected}
+          onClick={() => navigate(`/side?${new URLSearchParams({ groups: selected })}`)}
+        >
+          {t('menu.side')}
+        </Button>
+        <Menu position="bottom-end">
+          <Menu.Target>
+            <Button
+              variant="default"
+              leftSection={<IconDownload size={16} aria-hidden />}
+              loading={download.isPending}
+            >
+              {t('history.export')}
+            </Button>
+          </Menu.Target>
+          <Menu.Dropdown>
+            {FORMATS.map(([format, name]) => (
+              <Menu.Item key={format} onClick={() => download.mutate(format)}>
+                {name}
+              </Menu.Item>
+            ))}
+          </Menu.Dropdown>
+        </Menu>
       </div>
       {download.error && <Alert color="red">{download.error.message}</Alert>}
-      <TextInput
-        type="search"
-        aria-label={t('monitoring.find')}
-        placeholder={t('monitoring.find')}
-        leftSection={<IconSearch size={16} aria-hidden />}
-        value={find}
-        onChange={(event) => setFind(event.currentTarget.value)}
-      />
       <Table
         label={t('menu.monitoring')}
         rows={rows}

@@ -1,4 +1,3 @@
-import { Title } from '@mantine/core'
 import { useMemo } from 'react'
 import { Link } from 'wouter'
 import { Counters } from '../components/Counters'
@@ -9,6 +8,7 @@ import type { NodeView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import { CONDITIONS, type Condition, compareConditions, getNodeCondition } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
+import { matchesWords } from '../state/overview'
 import { type Cluster, isUnreachable, type Snapshot } from '../state/snapshot'
 import { nodePath, useUrlParam } from '../state/url'
 import { ClusterJobButtons } from './servers/ClusterJobButtons'
@@ -49,35 +49,36 @@ export default function Nodes() {
   const snapshot = useSnapshot()
   const [state, setState] = useUrlParam('state')
   const rows = useMemo(() => buildRows(snapshot), [snapshot])
+  const [query] = useUrlParam('find')
+  const isShown = ({ node, cluster, active, condition }: Row) =>
+    (!state || condition === state) &&
+    matchesWords([node.name, cluster.name, ...node.addresses, ...active], query)
   const columns = useColumns()
   return (
     <div className="stack">
       <div className="row wrap apart">
-        <Title order={1} size="h3">
-          {t('menu.nodes')}
-        </Title>
+        <Counters
+          label={t('overview.filter')}
+          total={rows.length}
+          counts={CONDITIONS.map((condition) => ({
+            key: condition,
+            count: rows.filter((row) => row.condition === condition).length,
+            condition,
+            text: t(`nodes.${condition}`),
+          }))}
+          selected={state}
+          onSelect={setState}
+        />
         <ClusterJobButtons clusters={[...snapshot.clusters.values()]} />
       </div>
-      <Counters
-        label={t('overview.filter')}
-        total={rows.length}
-        counts={CONDITIONS.map((condition) => ({
-          key: condition,
-          count: rows.filter((row) => row.condition === condition).length,
-          condition,
-          text: t(`nodes.${condition}`),
-        }))}
-        selected={state}
-        onSelect={setState}
-      />
       <Table
         label={t('menu.nodes')}
-        rows={rows.filter((row) => !state || row.condition === state)}
+        rows={rows.filter(isShown)}
         columns={columns}
         getRowKey={(row) => `${row.cluster.id}/${row.node.name}`}
         getRowHref={(row) => nodePath(row.cluster.id, row.node.name)}
         isRowStale={(row) => row.condition === 'silent'}
-        empty={snapshot.time ? t('nodes.none') : t('layout.loading')}
+        empty={snapshot.time ? t(rows.length ? 'layout.noResults' : 'nodes.none') : t('layout.loading')}
       />
     </div>
   )

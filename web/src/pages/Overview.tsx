@@ -1,9 +1,6 @@
-import { TextInput, Title } from '@mantine/core'
-import { useDebouncedCallback, useMediaQuery } from '@mantine/hooks'
-import IconSearch from '@tabler/icons-react/icons/IconSearch'
+import { useMediaQuery } from '@mantine/hooks'
 import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
-import type { TFunction } from 'i18next'
-import { lazy, Suspense, useMemo, useState } from 'react'
+import { lazy, Suspense, useMemo } from 'react'
 import { Link } from 'wouter'
 import { Counters } from '../components/Counters'
 import { Deferred } from '../components/Deferred'
@@ -15,15 +12,9 @@ import { useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { FAILOVER_SHOWN_MS, getFailoverTime } from '../state/alerts'
 import { isInBusinessGroup } from '../state/businessGroups'
-import {
-  CONDITIONS,
-  type Condition,
-  canFailOver,
-  type GroupRow,
-  getGroupRows,
-  needsAttention,
-} from '../state/health'
+import { CONDITIONS, canFailOver, type GroupRow, getGroupRows } from '../state/health'
 import { useAgeInMinutes, useSnapshot } from '../state/liveStore'
+import { countRows, matchesQuery } from '../state/overview'
 import { isAccessDenied } from '../state/snapshot'
 import { groupPath, nodePath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
@@ -44,7 +35,7 @@ export default function Overview() {
   const { t } = useI18n()
   const snapshot = useSnapshot()
   const [state, setState] = useUrlParam('state')
-  const [query, setQuery] = useUrlParam('find')
+  const [query] = useUrlParam('find')
   const [businessGroup, setBusinessGroup] = useUrlParam('business')
   const allRows = useMemo(() => getGroupRows(snapshot), [snapshot])
   const rows = useMemo(
@@ -62,7 +53,6 @@ export default function Overview() {
   const columns = useColumns(hasManyClusters, hasBusinessGroups, narrow)
   return (
     <div className="stack">
-      <Headline counts={counts} loaded={snapshot.time > 0} />
       {[...snapshot.clusters.values()]
         .filter((cluster) => cluster.view?.unfinishedCommands.length)
         .map((cluster) => (
@@ -96,7 +86,6 @@ export default function Overview() {
           <Deferred>
             <BusinessGroupSelect rows={allRows} selected={businessGroup} onSelect={setBusinessGroup} />
           </Deferred>
-          <SearchInput query={query} onChange={setQuery} />
         </div>
       </div>
       <Table
@@ -144,104 +133,9 @@ function EmptyState({ totalRows }: { totalRows: number }) {
   )
 }
 
-type Counts = Record<Condition | 'paused' | 'cared', number>
-
-function countRows(rows: GroupRow[]): Counts {
-  const counts = {
-    ...Object.fromEntries(CONDITIONS.map((condition) => [condition, 0])),
-    paused: 0,
-    cared: 0,
-  } as Counts
-  for (const row of rows) {
-    counts[row.acknowledged ? 'cared' : row.condition] += 1
-    if (row.view.paused) counts.paused += 1
-  }
-  return counts
-}
-
 function matchesState(row: GroupRow, state: string): boolean {
   if (state === 'cared' || row.acknowledged) return !state || (state === 'cared' && row.acknowledged)
   return !state || row.condition === state || (state === 'paused' && row.view.paused)
-}
-
-function matchesQuery(row: GroupRow, query: string): boolean {
-  if (!query) return true
-  const text = [
-    row.name,
-    row.displayName,
-    row.cluster.name,
-    row.businessGroup,
-    row.view.active,
-    ...row.details.addresses,
-  ]
-    .join(' ')
-    .toLowerCase()
-  return query
-    .toLowerCase()
-    .split(/\s+/)
-    .every((term) => text.includes(term))
-}
-
-/** The maximum number of sentences in the headline. The counters below it show the rest. */
-const MAX_HEADLINE_SENTENCES = 2
-
-/** Describe groups that are all either healthy or stopped on purpose. */
-function describeCalmState({ well, stopped }: Counts, t: TFunction): string {
-  if (!stopped) return t('overview.well', { count: well })
-  const stoppedText = t('overview.stopped', { count: stopped })
-  return well ? `${t('overview.someWell', { count: well })} ${stoppedText}` : stoppedText
-}
-
-/** Summarize the health of all groups in a headline. */
-function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
-  const { t } = useI18n()
-  const problems = (['failed', 'degraded', 'alone', 'silent', 'moving'] as const).filter(
-    (condition) => counts[condition] > 0,
-  )
-  const total = CONDITIONS.reduce((sum, condition) => sum + counts[condition], counts.cared)
-  const [worst] = problems
-  const text =
-    !loaded || !total
-      ? t('menu.overview')
-      : problems.length
-        ? problems
-            .slice(0, MAX_HEADLINE_SENTENCES)
-            .map((condition) => t(`overview.${condition}`, { count: counts[condition] }))
-            .join(' ')
-        : counts.cared
-          ? t('overview.acknowledged', { count: counts.cared })
-          : describeCalmState(counts, t)
-  return (
-    <Title
-      order={1}
-      size="h3"
-      aria-live="polite"
-      data-health={worst}
-      c={worst && needsAttention(worst) ? 'var(--health)' : undefined}
-    >
-      {text}
-    </Title>
-  )
-}
-
-function SearchInput({ query, onChange }: { query: string; onChange: (query: string) => void }) {
-  const { t } = useI18n()
-  const [text, setText] = useState(query)
-  const debouncedChange = useDebouncedCallback(onChange, 150)
-  return (
-    <TextInput
-      type="search"
-      leftSection={<IconSearch size={16} />}
-      placeholder={t('overview.find')}
-      aria-label={t('overview.find')}
-      value={text}
-      onChange={(event) => {
-        setText(event.currentTarget.value)
-        debouncedChange(event.currentTarget.value)
-      }}
-      w={{ base: '100%', xs: 260 }}
-    />
-  )
 }
 
 function useColumns(
@@ -315,7 +209,7 @@ function useColumns(
             text={
               canFailOver(row.view)
                 ? failoverText.describeFailover(row.cluster.id, row.view)
-                : failoverText.describeRisk(row.view)
+                : failoverText.describeRisk(row.cluster.id, row.view)
             }
           />
         ),

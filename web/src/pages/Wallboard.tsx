@@ -1,4 +1,4 @@
-import { Button, MultiSelect, SegmentedControl, Title } from '@mantine/core'
+import { Button, MultiSelect, SegmentedControl } from '@mantine/core'
 import { useElementSize, useInterval } from '@mantine/hooks'
 import IconMaximize from '@tabler/icons-react/icons/IconMaximize'
 import { type CSSProperties, type ReactNode, useEffect, useMemo, useState } from 'react'
@@ -11,6 +11,7 @@ import { useI18n } from '../i18n/format'
 import { canFailOver, type GroupRow, getGroupRows } from '../state/health'
 import { useCluster, useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
+import { matchesQuery } from '../state/overview'
 import type { Cluster } from '../state/snapshot'
 import { isStorage } from '../state/storage'
 import { groupPath, useUrlParam } from '../state/url'
@@ -34,7 +35,9 @@ export default function Wallboard() {
   const stacked = layout === 'stacked'
   const keys = useMemo(() => selected.split(',').filter(Boolean), [selected])
   const allRows = getGroupRows(snapshot)
-  const rows = keys.length ? keys.flatMap((key) => allRows.find((row) => row.key === key) ?? []) : allRows
+  const [query] = useUrlParam('find')
+  const chosen = keys.length ? keys.flatMap((key) => allRows.find((row) => row.key === key) ?? []) : allRows
+  const rows = chosen.filter((row) => matchesQuery(row, query))
   useEffect(() => {
     if (!wall) return
     const handleKeyDown = (event: KeyboardEvent) => event.key === 'Escape' && setWall('')
@@ -55,24 +58,19 @@ export default function Wallboard() {
   if (wall) return <Wall rows={rows} stacked={stacked} onExit={() => setWall('')} />
   return (
     <div className="stack">
-      <div className="row wrap apart">
-        <Title order={1} size="h3">
-          {t('menu.side')}
-        </Title>
-        <div className="row wrap">
-          {rows.length > 1 && rows.length <= MAX_PICTURES && (
-            <SegmentedControl
-              aria-label={t('wallboard.layout')}
-              visibleFrom="sm"
-              value={stacked ? 'stacked' : 'beside'}
-              onChange={(value) => setLayout(value === 'stacked' ? value : '')}
-              data={['beside', 'stacked'].map((value) => ({ value, label: t(`wallboard.${value}`) }))}
-            />
-          )}
-          <Button variant="default" leftSection={<IconMaximize size={18} />} onClick={enterWall}>
-            {t('wallboard.wall')}
-          </Button>
-        </div>
+      <div className="row wrap">
+        {rows.length > 1 && rows.length <= MAX_PICTURES && (
+          <SegmentedControl
+            aria-label={t('wallboard.layout')}
+            visibleFrom="sm"
+            value={stacked ? 'stacked' : 'beside'}
+            onChange={(value) => setLayout(value === 'stacked' ? value : '')}
+            data={['beside', 'stacked'].map((value) => ({ value, label: t(`wallboard.${value}`) }))}
+          />
+        )}
+        <Button variant="default" leftSection={<IconMaximize size={18} />} onClick={enterWall}>
+          {t('wallboard.wall')}
+        </Button>
       </div>
       <MultiSelect
         aria-label={t('wallboard.choose')}
@@ -228,7 +226,7 @@ function Outlook({ row: { cluster, view, condition } }: { row: GroupRow }) {
   const failoverText = useFailoverText()
   const outlook = canFailOver(view)
     ? failoverText.describeFailover(cluster.id, view)
-    : failoverText.describeRisk(view)
+    : failoverText.describeRisk(cluster.id, view)
   return <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>
 }
 

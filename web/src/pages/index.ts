@@ -24,6 +24,8 @@ export interface PageRoute {
   help: HelpTopic
   /** If set, the page appears in the menu with the text `menu.NAME`. */
   menu?: string
+  /** If set, the page is a view of the overview, with the text `menu.NAME`. */
+  view?: string
   icon?: typeof IconLayoutDashboard
   /** True if only administrators of the manager can open the page. */
   adminOnly?: boolean
@@ -31,33 +33,40 @@ export interface PageRoute {
 
 /** The pages that show the current state are loaded up front, or right after the first render. */
 export const PAGES: PageRoute[] = [
-  { path: '/', help: 'status', page: OverviewPage, menu: 'overview', icon: IconLayoutDashboard },
   {
-    path: '/clusters',
-    help: 'clusters',
-    page: prefetchedPage(() => import('./Clusters')),
-    menu: 'clusters',
-    icon: IconTopologyStar3,
+    path: '/',
+    help: 'status',
+    page: OverviewPage,
+    menu: 'overview',
+    view: 'groups',
+    icon: IconLayoutDashboard,
   },
   {
     path: '/nodes',
     help: 'status',
     page: prefetchedPage(() => import('./Nodes')),
-    menu: 'nodes',
+    view: 'nodes',
     icon: IconServer2,
+  },
+  {
+    path: '/clusters',
+    help: 'clusters',
+    page: prefetchedPage(() => import('./Clusters')),
+    view: 'clusters',
+    icon: IconTopologyStar3,
   },
   {
     path: '/monitoring',
     help: 'monitoring',
     page: lazyPage(() => import('./Monitoring')),
-    menu: 'monitoring',
+    view: 'monitoring',
     icon: IconTable,
   },
   {
     path: '/side',
     help: 'sideBySide',
     page: lazyPage(() => import('./Wallboard')),
-    menu: 'side',
+    view: 'side',
     icon: IconLayoutGrid,
   },
   {

@@ -56,6 +56,53 @@ export function getLostNodes(cluster: Cluster): string[] {
   return [...cluster.nodes.values()].filter((node) => node.state === 'Lost').map((node) => node.name)
 }
 
+/** Return the other nodes of a running group if all of them are lost, which fully explains the missing standby. */
+export function getLostStandbys({ nodes }: Pick<Cluster, 'nodes'>, view: GroupView): string[] {
+  const others = Object.keys({ ...view.nodes, ...view.hindered }).filter((node) => node !== view.active)
+  return view.active && others.every((node) => nodes.get(node)?.state === 'Lost') ? others.sort() : []
+}
+
+/** Return the lost nodes that the alert concerns. */
+export function getAffectedNodes({ kind, cluster, rows }: Alert): string[] {
+  return getLostNodes(cluster).filter(
+    (node) =>
+      kind === 'nodes' ||
+      kind === 'quorum' ||
+      rows.some(({ view }) => node in view.nodes || node in view.hindered),
+  )
+}
+
+/** An alert, with the lesser alerts about the same lost nodes. */
+export interface Incident {
+  readonly alert: Alert
+  readonly consequences: Alert[]
+}
+
+/** Combine the alerts so that a lost node makes one banner. The worst alert must come first. */
+export function combineAlerts(alerts: readonly Alert[]): Incident[] {
+  const incidents: Incident[] = []
+  for (const alert of alerts) {
+    const incident = incidents.find((candidate) => isConsequence(alert, candidate.alert))
+    if (incident) incident.consequences.push(alert)
+    else incidents.push({ alert, consequences: [] })
+  }
+  return incidents
+}
+
+function isConsequence(alert: Alert, leading: Alert): boolean {
+  if (alert.cluster.id !== leading.cluster.id || leading.acknowledged) return false
+  if (!['alone', 'failover'].includes(alert.kind) || !['down', 'alone', 'nodes'].includes(leading.kind))
+    return false
+  const named = getAffectedNodes(leading)
+  return alert.rows.every((row) => {
+    const lost =
+      alert.kind === 'alone'
+        ? getLostStandbys(alert.cluster, row.view)
+        : getAffectedNodes({ ...alert, rows: [row] })
+    return lost.length > 0 && lost.every((node) => named.includes(node))
+  })
+}
+
 /**
  * Return whether the group lacks a standby that it should have. A pause, a single node and the manual takeover of the
  * policy `safe` are intentional.
