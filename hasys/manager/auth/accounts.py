@@ -16,17 +16,26 @@ from argon2.exceptions import InvalidHashError, VerificationError
 
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.login_throttle import LoginThrottle
-from hasys.manager.auth.password_policy import MAX_PASSWORD_LENGTH, check_password, normalize_password
+from hasys.manager.auth.password_policy import (
+    DEFAULT_RULE,
+    MAX_PASSWORD_LENGTH,
+    PasswordRule,
+    check_password,
+    normalize_password,
+)
 from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.database import Database
+from hasys.manager.database.settings import read_setting, write_setting
 from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, SECOND_FACTORS, SETTINGS, USERS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.util import dataclass_json
 
 LINK_VALIDITY_HOURS = 24.0
 _MAX_NAME_LENGTH = 64
 _BAD_CREDENTIALS = msg("login.bad_credentials", "incorrect user name or password")
 
+_PASSWORD_RULE_SETTING = "password.rule"  # noqa: S105
 _POLICY_SETTING = "second_factor.policy"
 _SELECT_POLICY = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == _POLICY_SETTING)
 _SELECT_USERS = sa.select(
@@ -151,7 +160,7 @@ class AccountStore:
         if linked_name is None:
             raise Denied(msg("login.link_invalid", "this link has expired or was already used; request a new one"))
         check_name(linked_name or name)
-        check_password(password, linked_name or name)
+        check_password(password, linked_name or name, await self.password_rule())
         if linked_name and authorize is not None:
             await authorize(await self.find(linked_name))
         hashed = await self._hash_password(password)
@@ -239,11 +248,21 @@ class AccountStore:
                 msg("account.password_external", "your password is managed by your identity provider; change it there")
             )
         await self.login(name, old, address)
-        check_password(new, name)
+        check_password(new, name, await self.password_rule())
         hashed = await self._hash_password(new)
         await self._database.transact(
             lambda connection: connection.execute(sa.update(USERS).where(USERS.c.name == name).values(password=hashed))
         )
+
+    async def password_rule(self) -> PasswordRule:
+        stored = await self._database.transact(lambda connection: read_setting(connection, _PASSWORD_RULE_SETTING))
+        return dataclass_json.decode(PasswordRule, stored.encode()) if stored else DEFAULT_RULE
+
+    async def set_password_rule(self, rule: PasswordRule) -> None:
+        """Set the rule for new passwords. Raises ``Refused``."""
+        rule.check()
+        value = dataclass_json.encode(rule).decode()
+        await self._database.transact(lambda connection: write_setting(connection, _PASSWORD_RULE_SETTING, value))
 
     def _verify_password(self, hashed: str, password: str) -> bool:
         try:

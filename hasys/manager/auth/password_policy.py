@@ -1,6 +1,7 @@
 """The rules for a new password. Existing passwords are never checked again.
 
-As NIST SP 800-63B recommends, the rules refuse what an attacker tries first and demand no character classes.
+As NIST SP 800-63B recommends, the rules refuse what an attacker tries first, and by default demand no character
+classes. Many audits still ask for those, so an administrator can add them.
 """
 
 from __future__ import annotations
@@ -8,9 +9,11 @@ from __future__ import annotations
 import re
 import string
 import unicodedata
+from collections.abc import Callable
+from dataclasses import dataclass
 from importlib.resources import files
 
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 
 MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024
@@ -29,24 +32,63 @@ _LOCAL_WORDS = (
 """Words that the list lacks. The last four are the Korean ones, typed with the keyboard in English mode."""
 _LOOKALIKES = str.maketrans("@4310$5", "aaeioss")
 _DECORATION = string.digits + string.punctuation + " "
+_HIGHEST_MIN_LENGTH = 64
+_CHARACTER_CLASSES: dict[str, tuple[Callable[[str], bool], str]] = {
+    "letter": (str.isalpha, msg("password_class.letter", "a letter")),
+    "uppercase": (str.isupper, msg("password_class.uppercase", "an uppercase letter")),
+    "lowercase": (str.islower, msg("password_class.lowercase", "a lowercase letter")),
+    "digit": (str.isdecimal, msg("password_class.digit", "a digit")),
+    "symbol": (lambda text: unicodedata.category(text)[0] in "PS", msg("password_class.symbol", "a symbol")),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class PasswordRule:
+    """The requirements that an administrator has set. The field names are stored."""
+
+    min_length: int = MIN_PASSWORD_LENGTH
+    required: tuple[str, ...] = ()
+
+    def check(self) -> None:
+        """Raise ``Refused`` if the rule itself is invalid."""
+        if not MIN_PASSWORD_LENGTH <= self.min_length <= _HIGHEST_MIN_LENGTH:
+            raise Refused(
+                msg(
+                    "account.min_length_invalid",
+                    "the minimum length must be {low} to {high} characters",
+                    low=MIN_PASSWORD_LENGTH,
+                    high=_HIGHEST_MIN_LENGTH,
+                )
+            )
+        if not set(self.required) <= _CHARACTER_CLASSES.keys():
+            names = ", ".join(_CHARACTER_CLASSES)
+            raise Refused(
+                msg("contact.choice_invalid", "{field}: must be one of {names}", field="required", names=names)
+            )
+
+
+DEFAULT_RULE = PasswordRule()
 
 
 def normalize_password(password: str) -> str:
     return unicodedata.normalize("NFKC", password)
 
 
-def check_password(password: str, user_name: str) -> None:
-    """Raise ``Refused``, with the reason, if the password has an invalid length or is easy to guess."""
+def check_password(password: str, user_name: str, rule: PasswordRule = DEFAULT_RULE) -> None:
+    """Raise ``Refused``, with the reason, if the password breaks the rule or is easy to guess."""
     text = normalize_password(password)
-    if len(text) < MIN_PASSWORD_LENGTH:
+    if len(text) < rule.min_length:
         raise Refused(
-            msg(
-                "account.password_too_short", "password: must be at least {limit} characters", limit=MIN_PASSWORD_LENGTH
-            )
+            msg("account.password_too_short", "password: must be at least {limit} characters", limit=rule.min_length)
         )
     if len(text) > MAX_PASSWORD_LENGTH:
         raise Refused(
             msg("account.password_too_long", "password: must be at most {limit} characters", limit=MAX_PASSWORD_LENGTH)
+        )
+    classes = (_CHARACTER_CLASSES[name] for name in rule.required)
+    if missing := [label for is_member, label in classes if not any(map(is_member, text))]:
+        raise Refused(
+            msg("account.password_lacks_class", "password: must also contain {names}", names=join_texts(", ", missing))
         )
     text = text.casefold()
     if _is_based_on_name(text, normalize_password(user_name).casefold()):

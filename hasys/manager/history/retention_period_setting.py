@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import sqlalchemy as sa
-
 from hasys.manager.database import Database
-from hasys.manager.database.tables import SETTINGS
+from hasys.manager.database.settings import read_setting, write_setting
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
@@ -24,8 +22,7 @@ class RetentionPolicy:
 
     async def days(self) -> int:
         if self._days is None:
-            query = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == _SETTING_NAME)
-            value = await self._database.transact(lambda connection: connection.execute(query).scalar())
+            value = await self._database.transact(lambda connection: read_setting(connection, _SETTING_NAME))
             self._days = DEFAULT_RETENTION_DAYS if value is None else int(value)
         return self._days
 
@@ -39,12 +36,7 @@ class RetentionPolicy:
                     limit=MAX_RETENTION_DAYS,
                 )
             )
-
-        def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(SETTINGS).where(SETTINGS.c.name == _SETTING_NAME))
-            connection.execute(sa.insert(SETTINGS).values(name=_SETTING_NAME, value=str(days)))
-
-        await self._database.transact(write)
+        await self._database.transact(lambda connection: write_setting(connection, _SETTING_NAME, str(days)))
         self._days = days
 
     async def cutoff(self, now: float) -> int:

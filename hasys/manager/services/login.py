@@ -71,10 +71,12 @@ class Door:
         self._guest_user, self._guest_token = guest
 
     async def look(self, request: pb.LookRequest, requester: Requester) -> pb.Visitor:
-        """Return the current user, if any, and the title of the single sign-on button."""
+        """Return the current user, if any, the password rule, and the title of the single sign-on button."""
         unused = requester.user is None and not await self._accounts.list_users()
         response = current_user_to_proto(requester.user, requester.session, unused=unused)
         response.sign_on = self._sign_on.oidc_button_title
+        rule = await self._accounts.password_rule()
+        response.password_rule.CopyFrom(pb.PasswordRule(min_length=rule.min_length, required=rule.required))
         return response
 
     async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:

@@ -10,6 +10,7 @@ from functools import partial
 
 from hasys.api.schema.user_roles import Role
 from hasys.manager.auth.accounts import LINK_VALIDITY_HOURS, AccountStore, User, normalize_name
+from hasys.manager.auth.password_policy import PasswordRule
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import SingleSignOn
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
@@ -91,6 +92,18 @@ class People:
         return pb.InviteResponse(
             path=f"/enter#{token}", ends=timestamp_from_seconds(self._accounts.now() + LINK_VALIDITY_HOURS * 3600)
         )
+
+    async def set_password_rule(self, request: pb.PasswordRule, requester: Requester) -> pb.PasswordRule:
+        rule = PasswordRule(request.min_length, tuple(dict.fromkeys(request.required)))
+        await self._accounts.set_password_rule(rule)
+        action = msg(
+            "audit.password_rule_set",
+            "set the password rule: at least {limit} characters, required classes: {names}",
+            limit=rule.min_length,
+            names=", ".join(rule.required) or "-",
+        )
+        await self._accounts.audit(requester.name, action, requester.address)
+        return pb.PasswordRule(min_length=rule.min_length, required=rule.required)
 
     async def log(self, request: pb.LogRequest, requester: Requester) -> pb.LogResponse:
         """Return one page of the audit log, newest first."""

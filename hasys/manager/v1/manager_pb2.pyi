@@ -268,6 +268,7 @@ class Visitor(_message.Message):
     SECOND_FACTOR_FIELD_NUMBER: _builtins.int
     MUST_SET_UP_SECOND_FACTOR_FIELD_NUMBER: _builtins.int
     PROTECTION_FIELD_NUMBER: _builtins.int
+    PASSWORD_RULE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     administrator: _builtins.bool
     """The user is an administrator of the manager."""
@@ -291,6 +292,10 @@ class Visitor(_message.Message):
     def protection(self) -> Global___Protection:
         """Set if the manager runs as a group."""
 
+    @_builtins.property
+    def password_rule(self) -> Global___PasswordRule:
+        """Only in the response of Look."""
+
     def __init__(
         self,
         *,
@@ -305,14 +310,43 @@ class Visitor(_message.Message):
         second_factor: _builtins.bool = ...,
         must_set_up_second_factor: _builtins.bool = ...,
         protection: Global___Protection | None = ...,
+        password_rule: Global___PasswordRule | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["preferences", b"preferences", "protection", b"protection"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["password_rule", b"password_rule", "preferences", b"preferences", "protection", b"protection"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "must_set_up_second_factor", b"must_set_up_second_factor", "name", b"name", "oidc", b"oidc", "preferences", b"preferences", "protection", b"protection", "second_factor", b"second_factor", "sign_on", b"sign_on", "token", b"token", "unused", b"unused", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "must_set_up_second_factor", b"must_set_up_second_factor", "name", b"name", "oidc", b"oidc", "password_rule", b"password_rule", "preferences", b"preferences", "protection", b"protection", "second_factor", b"second_factor", "sign_on", b"sign_on", "token", b"token", "unused", b"unused", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Visitor: _TypeAlias = Visitor  # noqa: Y015
+
+@_typing.final
+class PasswordRule(_message.Message):
+    """Defines what a new password must contain. A password that is easy to guess is refused under any rule."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MIN_LENGTH_FIELD_NUMBER: _builtins.int
+    REQUIRED_FIELD_NUMBER: _builtins.int
+    min_length: _builtins.int
+    """From 8 to 64 characters."""
+    @_builtins.property
+    def required(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The classes of characters: letter | uppercase | lowercase | digit | symbol"""
+
+    def __init__(
+        self,
+        *,
+        min_length: _builtins.int = ...,
+        required: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["min_length", b"min_length", "required", b"required"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PasswordRule: _TypeAlias = PasswordRule  # noqa: Y015
 
 @_typing.final
 class ConfirmRequest(_message.Message):

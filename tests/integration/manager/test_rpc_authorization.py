@@ -31,7 +31,7 @@ USER_METHODS = {
     "Notifications": ("Silences", "Silence", "EndSilence"),
 }
 ADMIN_METHODS = {
-    "People": ("List", "Put", "Delete", "Invite", "Log"),
+    "People": ("List", "Put", "Delete", "Invite", "Log", "SetPasswordRule"),
     "Clusters": ("Add", "Remove"),
     "SecondFactor": ("Reset", "SetPolicy"),
     "Past": ("Keep",),
@@ -48,7 +48,7 @@ ADMIN_METHODS = {
     ),
 }
 SENSITIVE_METHODS = {
-    "People": ("Put", "Delete", "Invite"),
+    "People": ("Put", "Delete", "Invite", "SetPasswordRule"),
     "Clusters": ("Add", "Remove"),
     "SecondFactor": ("Begin", "Disable", "ReplaceRecoveryCodes", "Reset", "SetPolicy"),
 }

@@ -5,6 +5,7 @@ import { rpc } from '../api/client'
 import { Panel } from '../components/Panel'
 import { Own, type Session } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
+import { usePasswordRule } from '../state/passwordRule'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Account.module.css'
 import { DesktopNotificationPanel } from './account/DesktopNotificationPanel'
@@ -55,6 +56,7 @@ function TimeZonePanel() {
 }
 
 function PasswordPanel() {
+  const rule = usePasswordRule()
   const { t } = useI18n()
   const [oldPassword, setOldPassword] = useState('')
   const [newPassword, setNewPassword] = useState('')
@@ -90,6 +92,9 @@ function PasswordPanel() {
           {t('account.change')}
         </Button>
       </form>
+      <p className="quiet small" style={{ marginTop: 8 }}>
+        {rule.description}
+      </p>
       {mutation.error && (
         <Alert color="red" mt="sm" role="alert">
           {mutation.error.message}

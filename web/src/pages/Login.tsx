@@ -9,11 +9,10 @@ import { Door } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { LanguageToggle, ThemeToggle } from '../layout/Preferences'
 import { ProtectionNotice } from '../layout/ProtectionNotice'
+import { usePasswordRule } from '../state/passwordRule'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Login.module.css'
 import { SingleSignOnButton } from './SingleSignOn'
-
-const MIN_PASSWORD_LENGTH = 8
 
 export function Login() {
   const { t } = useI18n()
@@ -49,6 +48,7 @@ export function Login() {
 }
 
 export function SetPassword() {
+  const rule = usePasswordRule()
   const { t } = useI18n()
   const { unused: hasNoAccounts } = useVisitor()
   const updateVisitor = useUpdateVisitor()
@@ -74,7 +74,7 @@ export function SetPassword() {
       onSubmit={(code) => redeemLink(hasNoAccounts ? name : '', password, code)}
       ready={
         token !== '' &&
-        password.length >= MIN_PASSWORD_LENGTH &&
+        password.length >= rule.minLength &&
         password === repeated &&
         (!hasNoAccounts || name !== '')
       }
@@ -93,7 +93,7 @@ export function SetPassword() {
       )}
       <PasswordInput
         label={t('login.newPassword')}
-        description={t('login.rule', { count: MIN_PASSWORD_LENGTH })}
+        description={rule.description}
         value={password}
         onChange={(event) => setPassword(event.currentTarget.value)}
         autoComplete="new-password"

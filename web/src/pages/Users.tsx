@@ -13,6 +13,7 @@ import { useUrlParam } from '../state/url'
 import { useSave } from './notifications/useSave'
 import { AuditLog } from './users/AuditLog'
 import { ClusterRoles, GrantToUser } from './users/ClusterRoles'
+import { PasswordRulePanel } from './users/PasswordRulePanel'
 import { AUDIT_LOG_KEY, USERS_KEY } from './users/queryKeys'
 import { SecondFactorPolicy } from './users/SecondFactorPolicy'
 import { UserRow } from './users/UserRow'
@@ -77,6 +78,7 @@ export default function Users() {
       </Panel>
       {clusterSelect}
       {cluster && users.data && <ClusterRoles key={cluster.id} cluster={cluster} users={users.data.people} />}
+      <PasswordRulePanel />
       <SecondFactorPolicy />
       <AuditLog />
       {cluster && grantee && (
