@@ -168,6 +168,8 @@ class Manager:
                 ),
                 AccessLevel.USER,
                 keep=AccessLevel.ADMINISTRATOR,
+                get_selection=AccessLevel.ADMINISTRATOR,
+                set_selection=AccessLevel.ADMINISTRATOR,
             ),
             service_methods(Acknowledgements(self._acknowledgements, events, clusters, accounts), AccessLevel.USER),
             service_methods(

@@ -18,8 +18,10 @@ import sqlalchemy as sa
 
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
+from hasys.manager.history import event_selection
 from hasys.manager.history.failover_timelines import group_of_lifecycle_event
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_index_terms, field_term
+from hasys.manager.v1.manager_pb2 import EventSelection
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
@@ -70,7 +72,7 @@ class EventStore:
     async def add(self, cluster: str, received: Sequence[pb.Event], since: int = 0) -> int:
         """Store the events that are new and not older than ``since``, and return their number.
 
-        The operation is atomic. If it raises ``Unavailable``, no event was stored.
+        Excluded events are only counted. The operation is atomic. If it raises ``Unavailable``, no event was stored.
         """
 
         def write(connection: sa.Connection) -> int:
@@ -91,6 +93,14 @@ class EventStore:
                 raise Unavailable(
                     msg("manager_database.shared", "another web manager is writing to the same database")
                 ) from None
+
+    async def selection(self) -> EventSelection:
+        return await self._database.transact(event_selection.read_selection)
+
+    async def set_selection(self, selection: EventSelection) -> None:
+        """Set which events are not stored from now on. Raises ``Refused``."""
+        event_selection.check_selection(selection)
+        await self._database.transact(lambda connection: event_selection.write_selection(connection, selection))
 
     async def set_watermarks(self, until: dict[str, int]) -> None:
         """Record, for each given cluster, the time up to which all of its events are stored."""
@@ -238,13 +248,16 @@ class EventStore:
 def _existing_events(connection: sa.Connection, cluster: str, numbers: Sequence[int]) -> set[tuple[int, int]]:
     """Return the sequence number and recording time of the stored events in the range of the sorted ``numbers``.
 
-    The range includes the event before the first number.
+    The range includes the event before the first number. Events that were omitted on purpose count as stored.
     """
     if not numbers:
         return set()
     in_range = EVENTS.c.number.between(numbers[0] - 1, numbers[-1])
     query = sa.select(EVENTS.c.number, EVENTS.c.recorded).where(EVENTS.c.cluster == cluster, in_range)
-    return {(row.number, row.recorded) for row in connection.execute(query)}
+    existing = {(row.number, row.recorded) for row in connection.execute(query)}
+    for batch in batched({*numbers, *(number - 1 for number in numbers)}):
+        existing |= event_selection.find_omitted(connection, cluster, batch)
+    return existing
 
 
 def _insert_events(
@@ -257,10 +270,15 @@ def _insert_events(
     """
     ids = _allocate_ids(connection, new)
     numbers = {_sequence_number(event) for event in new}
-    rows = []
+    selection = event_selection.read_selection(connection)
+    rows, terms = [], {}
     for event, event_id in zip(new, ids, strict=True):
         number = _sequence_number(event)
         follows = number - 1 in numbers or (number - 1 in recorded and recorded.get(number, -1) < recorded[number - 1])
+        if follows and event_selection.is_excluded(selection, cluster, event):  # the event after a gap must mark it
+            event_selection.record_omitted(connection, cluster, number, _recorded_micros(event))
+            continue
+        terms[event_id] = event_index_terms(cluster, event)
         rows.append(
             {
                 "id": event_id,
@@ -276,18 +294,14 @@ def _insert_events(
     successors = {number + 1 for number in numbers} - numbers
     gap_closed = (EVENTS.c.cluster == cluster) & EVENTS.c.number.in_(successors) & EVENTS.c.gap.is_not(None)
     connection.execute(sa.update(EVENTS).where(gap_closed).values(gap=None))  # the missing events have arrived
+    if not rows:
+        return
     connection.execute(sa.insert(EVENTS), rows)
-    terms = [event_index_terms(cluster, event) for event in new]
     if connection.dialect.name == "sqlite":
-        text_rows = [
-            {"rowid": event_id, "words": " ".join(event_terms)}
-            for event_id, event_terms in zip(ids, terms, strict=True)
-        ]
+        text_rows = [{"rowid": event_id, "words": " ".join(event_terms)} for event_id, event_terms in terms.items()]
         connection.execute(sa.insert(EVENT_TERMS), text_rows)
     else:
-        array_rows = [
-            {"rowid": event_id, "words": event_terms} for event_id, event_terms in zip(ids, terms, strict=True)
-        ]
+        array_rows = [{"rowid": event_id, "words": event_terms} for event_id, event_terms in terms.items()]
         insert = sa.text("INSERT INTO event_words (rowid, words) VALUES (:rowid, array_to_tsvector(:words))")
         connection.execute(insert, array_rows)
 

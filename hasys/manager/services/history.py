@@ -11,6 +11,7 @@ from functools import partial
 from hasys.api.schema.errors import Invalid
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
+from hasys.manager.history.event_selection import OPTIONAL_REASONS
 from hasys.manager.history.event_store import ALL_TIME, EventStore, TimeSpan
 from hasys.manager.history.export import MEDIA_TYPES, export_events
 from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves
@@ -27,6 +28,7 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.event_catalog import Severity
+from hasys.model.terms import standard_term
 from hasys.model.weekly_hours import check_time_zone, get_time_zone
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
@@ -182,7 +184,8 @@ class Past:
         """Return the retention period and the size of the event store."""
         count, size, first = await self._events.statistics()
         since = None if first is None else timestamp_from_micros(first)
-        return pb.KeptResponse(days=await self._retention.days(), events=count, bytes=size, since=since)
+        days, selective = await self._retention.days(), bool((await self._events.selection()).exclusions)
+        return pb.KeptResponse(days=days, events=count, bytes=size, since=since, selective=selective)
 
     async def keep(self, request: pb.KeepRequest, requester: Requester) -> pb.KeptResponse:
         """Set the retention period."""
@@ -193,6 +196,20 @@ class Past:
             requester.address,
         )
         return await self.kept(pb.KeptRequest(), requester)
+
+    async def get_selection(self, request: pb.GetSelectionRequest, requester: Requester) -> pb.EventSelection:
+        selection = await self._events.selection()
+        selection.optional_reasons.extend(OPTIONAL_REASONS)
+        return selection
+
+    async def set_selection(self, request: pb.EventSelection, requester: Requester) -> pb.EventSelection:
+        await self._events.set_selection(request)
+        names = sorted({standard_term(reason) for item in request.exclusions for reason in item.reasons})
+        action = msg(
+            "audit.event_selection_set", "set the events that are not stored: {names}", names=", ".join(names) or "-"
+        )
+        await self._accounts.audit(requester.name, action, requester.address)
+        return await self.get_selection(pb.GetSelectionRequest(), requester)
 
     # ------------------------------------------------------------ authorization
     def _build_search(self, request: pb.EventsRequest) -> tuple[SearchQuery, TimeSpan]:

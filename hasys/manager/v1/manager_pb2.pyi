@@ -3128,10 +3128,13 @@ class KeptResponse(_message.Message):
     EVENTS_FIELD_NUMBER: _builtins.int
     BYTES_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
+    SELECTIVE_FIELD_NUMBER: _builtins.int
     days: _builtins.int
     events: _builtins.int
     bytes: _builtins.int
     """The space that the events use now."""
+    selective: _builtins.bool
+    """Some events are not stored."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp:
         """The time of the oldest event."""
@@ -3143,14 +3146,94 @@ class KeptResponse(_message.Message):
         events: _builtins.int = ...,
         bytes: _builtins.int = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
+        selective: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "days", b"days", "events", b"events", "since", b"since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "days", b"days", "events", b"events", "selective", b"selective", "since", b"since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___KeptResponse: _TypeAlias = KeptResponse  # noqa: Y015
+
+@_typing.final
+class GetSelectionRequest(_message.Message):
+    """Requests the selection of stored events."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetSelectionRequest: _TypeAlias = GetSelectionRequest  # noqa: Y015
+
+@_typing.final
+class EventSelection(_message.Message):
+    """Defines which events the manager does not store."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Exclusion(_message.Message):
+        """Matches the events that have one of the reasons. An empty list of clusters, nodes or groups matches all."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        REASONS_FIELD_NUMBER: _builtins.int
+        CLUSTERS_FIELD_NUMBER: _builtins.int
+        NODES_FIELD_NUMBER: _builtins.int
+        GROUPS_FIELD_NUMBER: _builtins.int
+        @_builtins.property
+        def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def clusters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """Cluster IDs."""
+
+        @_builtins.property
+        def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        @_builtins.property
+        def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            reasons: _abc.Iterable[_builtins.str] | None = ...,
+            clusters: _abc.Iterable[_builtins.str] | None = ...,
+            nodes: _abc.Iterable[_builtins.str] | None = ...,
+            groups: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["clusters", b"clusters", "groups", b"groups", "nodes", b"nodes", "reasons", b"reasons"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    EXCLUSIONS_FIELD_NUMBER: _builtins.int
+    OPTIONAL_REASONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def exclusions(self) -> _containers.RepeatedCompositeFieldContainer[Global___EventSelection.Exclusion]: ...
+    @_builtins.property
+    def optional_reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In responses: the reasons that an exclusion can name."""
+
+    def __init__(
+        self,
+        *,
+        exclusions: _abc.Iterable[Global___EventSelection.Exclusion] | None = ...,
+        optional_reasons: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exclusions", b"exclusions", "optional_reasons", b"optional_reasons"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EventSelection: _TypeAlias = EventSelection  # noqa: Y015
 
 @_typing.final
 class GetNotificationsRequest(_message.Message):

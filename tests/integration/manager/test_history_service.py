@@ -20,6 +20,7 @@ from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.database import Database
+from hasys.manager.history.event_selection import OPTIONAL_REASONS
 from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.export import export_events
 from hasys.manager.history.group_history import GroupHistory
@@ -29,8 +30,10 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.history import Past
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.event_catalog import CATALOG
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
+from tests import ROOT
 from tests.proofs import proves
 from tests.support.manager.event_builders import T0, event
 from tests.support.messages import english, pattern
@@ -235,3 +238,41 @@ async def test_retention_can_be_set_and_reports_store_size(populated: Database) 
     assert (response.days, response.events, response.since) == (30, 8, Timestamp(seconds=T0))
     assert response.bytes > 0
     assert (await history_service(populated).kept(pb.KeptRequest(), REQUESTER)).days == 30
+
+
+def _excluding(*reasons: str, **scope: list[str]) -> pb.EventSelection:
+    return pb.EventSelection(exclusions=[pb.EventSelection.Exclusion(reasons=reasons, **scope)])
+
+
+@proves("F6")
+async def test_excluded_events_are_not_stored_and_leave_availability_whole(database: Database) -> None:
+    service, month = history_service(database), pb.AvailabilityRequest(month="2026-05")
+    await service.set_selection(_excluding("PacketsLost", nodes=["n1"]), REQUESTER)
+    later = [event(9 + i, "PacketsLost", 10_000 + 1000 * i, node=node) for i, node in enumerate(("n1", "n1", "n2"))]
+    for item in (*FAILOVER, *later):
+        await EventStore(database).add("a", [item])
+    await service.set_selection(pb.EventSelection(), REQUESTER)
+    await EventStore(database).add("a", later[1:])  # A cluster repeats its events after a reconnection.
+    await EventStore(database).set_watermarks({"a": round(NOW * 1e6)})
+    assert event_numbers(await service.events(pb.EventsRequest(), REQUESTER)) == "11 8 7 6 5 4 3 2 1"
+    assert await EventStore(database).gaps("a", TimeSpan()) == []
+    web = next(item for item in (await service.availability(month, REQUESTER)).groups if item.group == "web")
+    assert (web.known.ToSeconds(), web.down.ToMilliseconds()) == (86_395, 1800)
+
+
+async def test_exclusion_does_not_hide_a_real_gap(populated: Database) -> None:
+    store = EventStore(populated)
+    await store.set_selection(_excluding("PacketsLost"))
+    await store.add("a", [event(10, "PacketsLost", 90_000), event(11, "NodeReady", 90_001)])
+    assert len(await store.gaps("a", TimeSpan())) == 1
+    await store.add("a", [event(9, "PacketsLost", 89_000)])
+    assert await store.gaps("a", TimeSpan()) == []
+
+
+async def test_events_of_audits_and_reports_cannot_be_excluded(database: Database) -> None:
+    for reason in ("ObjectChanged", "OperationSucceeded", "GroupPaused", "GroupRunning", "NodeLost", "SplitBrain"):
+        with pytest.raises(Refused, match=pattern("event_history.reason_required")):
+            await history_service(database).set_selection(_excluding(reason), REQUESTER)
+    readers = [*ROOT.glob("hasys/manager/history/*.py"), ROOT / "hasys/api/schema/failover_timeline.py"]
+    source = "".join(path.read_text("utf-8") for path in readers if path.stem != "event_selection")
+    assert [reason for reason in OPTIONAL_REASONS if reason not in CATALOG or f'"{reason}"' in source] == []

@@ -34,7 +34,7 @@ ADMIN_METHODS = {
     "People": ("List", "Put", "Delete", "Invite", "Log", "SetPasswordRule"),
     "Clusters": ("Add", "Remove"),
     "SecondFactor": ("Reset", "SetPolicy"),
-    "Past": ("Keep",),
+    "Past": ("Keep", "GetSelection", "SetSelection"),
     "Notifications": (
         "Get",
         "PutContact",

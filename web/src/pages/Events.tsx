@@ -9,6 +9,7 @@ import { EventSearch } from '../components/history/EventSearch'
 import { EventThreads } from '../components/history/EventThreads'
 import { ExportMenu } from '../components/history/ExportMenu'
 import { RetentionSettings } from '../components/history/RetentionSettings'
+import { StoredEvents } from '../components/history/StoredEvents'
 import { Past, type PastEvent } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import {
@@ -82,7 +83,8 @@ export default function Events() {
         <Title order={1} size="h3">
           {t('menu.events')}
         </Title>
-        <div className="row">
+        <div className="row wrap">
+          <StoredEvents />
           <RetentionSettings />
           <ExportMenu getRequest={buildRequest} onError={setExportError} />
         </div>

@@ -1,4 +1,3 @@
-import eventTemplates from 'virtual:reasons'
 import { create } from '@bufbuild/protobuf'
 import {
   Alert,
@@ -23,7 +22,7 @@ import {
   RuleSchema,
 } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
-import { translateEventTemplate } from '../../i18n/labels'
+import { getReasonOptions } from '../../i18n/reasonOptions'
 import { parseBusinessLabel } from '../../state/businessGroups'
 import { displayName } from '../../state/displayName'
 import { BUSINESS_GROUP_LABEL } from '../../state/health'
@@ -91,12 +90,7 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
     ),
     rule.labels,
   )
-  const reasons = eventTemplates.map(([reason, text, term]) => ({
-    value: reason,
-    label: `${translateEventTemplate(reason, text, language)
-      .replace(/: \{[^{}]+\}$/, '')
-      .replace(/\{[^{}]+\}/g, '…')} (${term})`,
-  }))
+  const reasons = getReasonOptions(language)
   const hasScope = [rule.groups, rule.businessGroups, rule.nodes, rule.labels].some((list) => list.length)
   const renderScope = (field: 'groups' | 'businessGroups' | 'nodes' | 'labels', options: ComboboxData) =>
     options.length > 0 && (
