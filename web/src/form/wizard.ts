@@ -2,7 +2,18 @@
 import { createManifest, type Manifest, splitCommand } from './manifests'
 import { withDisplayName } from './names'
 
+/** How a farm distributes its clients. */
+export interface Balancing {
+  /** Which connections of one client go to the same node. */
+  affinity: 'none' | 'all' | 'ports'
+  ports: string[]
+  /** The weight of each node. The default is 1. */
+  weights: Record<string, number>
+}
+
 export interface WizardAnswers {
+  /** Set for a farm, which runs on all of its nodes. */
+  balancing?: Balancing
   name: string
   displayName: string
   /** The nodes, with the preferred one first. */
@@ -43,6 +54,24 @@ export const DEFAULT_ANSWERS: WizardAnswers = {
   port: 80,
 }
 
+export const FARM_ANSWERS: WizardAnswers = {
+  ...DEFAULT_ANSWERS,
+  balancing: { affinity: 'none', ports: [], weights: {} },
+}
+
+const isPort = (text: string) => /^[1-9]\d*$/.test(text) && Number(text) < 65_536
+
+export const isValidBalancing = ({ affinity, ports }: Balancing) =>
+  affinity !== 'ports' || (ports.length > 0 && ports.every(isPort))
+
+function buildFarmSpec(nodes: readonly string[], { affinity, ports, weights }: Balancing) {
+  return {
+    mode: 'Farm',
+    nodes: nodes.map((name) => ({ name, weight: weights[name] ?? 1 })),
+    farm: affinity === 'ports' ? { stickyPorts: ports.map(Number) } : { sticky: affinity === 'all' },
+  }
+}
+
 /**
  * Build the manifests. The server starts after the address and the disk, so that both are available to it and
  * are released gracefully after it stops.
@@ -50,7 +79,8 @@ export const DEFAULT_ANSWERS: WizardAnswers = {
 export function buildManifests(answers: WizardAnswers): Manifest[] {
   const { name } = answers
   const nodes = answers.nodes.map((node, index) => ({ name: node, priority: Math.max(0, 100 - 50 * index) }))
-  const manifests = [withDisplayName(createManifest('Group', name, { nodes }), answers.displayName)]
+  const group = answers.balancing ? buildFarmSpec(answers.nodes, answers.balancing) : { nodes }
+  const manifests = [withDisplayName(createManifest('Group', name, group), answers.displayName)]
   const add = (kind: string, suffix: string, spec: Record<string, unknown>) => {
     manifests.push(createManifest(kind, `${name}-${suffix}`, spec, name))
     return `${name}-${suffix}`

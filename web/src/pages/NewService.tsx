@@ -39,6 +39,7 @@ export default function NewService() {
           <Tabs.Tab value="running">{t('protect.tab')}</Tabs.Tab>
           <Tabs.Tab value="module">{t('new.modules')}</Tabs.Tab>
           <Tabs.Tab value="questions">{t('new.questions')}</Tabs.Tab>
+          <Tabs.Tab value="farm">{t('farm.tab')}</Tabs.Tab>
           <Tabs.Tab value="import">{t('new.import')}</Tabs.Tab>
         </Tabs.List>
         <Tabs.Panel value="running">
@@ -46,6 +47,9 @@ export default function NewService() {
         </Tabs.Panel>
         <Tabs.Panel value="questions">
           <Wizard key={cluster.id} cluster={cluster} />
+        </Tabs.Panel>
+        <Tabs.Panel value="farm">
+          <Wizard key={cluster.id} cluster={cluster} isFarm />
         </Tabs.Panel>
         <Tabs.Panel value="module">
           <ModuleForm key={cluster.id} cluster={cluster} />

@@ -18,20 +18,28 @@ import { getEligibleNodes } from '../../form/nodes'
 import { Review } from '../../form/Review'
 import { useInventories } from '../../form/suggestions'
 import { summarizeManifest } from '../../form/summary'
-import { buildManifests, DEFAULT_ANSWERS, type WizardAnswers } from '../../form/wizard'
+import {
+  buildManifests,
+  DEFAULT_ANSWERS,
+  FARM_ANSWERS,
+  isValidBalancing,
+  type WizardAnswers,
+} from '../../form/wizard'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
 import { useTasks } from '../../state/tasks'
+import { BalancingFields } from './BalancingFields'
 import { CreatedGroups } from './CreatedGroups'
 import { getGroupNodes, SourceNodeField, StandbyNodesField } from './NodeFields'
 
-/** Create a group from a few questions about its program, its address and its data. */
-export function Wizard({ cluster }: { cluster: Cluster }) {
+/** Create a group from a few questions about its program, its address and its data. A farm has no data. */
+export function Wizard({ cluster, isFarm = false }: { cluster: Cluster; isFarm?: boolean }) {
   const { t } = useI18n()
   const tasks = useTasks(cluster.id)
   const members = getEligibleNodes(cluster)
   const names = useGroupNames(cluster)
-  const [answers, setAnswers] = useState(DEFAULT_ANSWERS)
+  const defaults = isFarm ? FARM_ANSWERS : DEFAULT_ANSWERS
+  const [answers, setAnswers] = useState(defaults)
   const [chosenSource, setSource] = useState('')
   const [excluded, setExcluded] = useState<string[]>([])
   const [faults, setFaults] = useState<Faults>(new Map())
@@ -39,7 +47,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
   const inventories = useInventories(cluster.id, members)
   const update = (change: Partial<WizardAnswers>) => setAnswers({ ...answers, ...change })
   const { name, displayName } = names
-  const { serviceType, storage } = answers
+  const { serviceType, storage, balancing } = answers
   const isDatabase = serviceType === 'database'
   const needsSource = isDatabase || storage === 'directory'
   const source = chosenSource || (needsSource ? '' : (members[0] ?? ''))
@@ -53,9 +61,11 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
     onSuccess: (task) => task.state === 'Succeeded' && setCreatedGroup(name),
   })
   if (createdGroup) return <CreatedGroups cluster={cluster} groups={[createdGroup]} />
-  const nodes = getGroupNodes(cluster, source, excluded)
+  const nodes = isFarm
+    ? members.filter((node) => !excluded.includes(node))
+    : getGroupNodes(cluster, source, excluded)
   const bothMayWrite = cluster.view?.policy === 'alone-allowed'
-  const isComplete = names.isValid && source !== ''
+  const isComplete = names.isValid && source !== '' && (!balancing || isValidBalancing(balancing))
   const items = isComplete ? buildManifests({ ...answers, name, displayName, nodes, bothMayWrite }) : []
   const getFault = (kind: string, suffix: string, field: string) => {
     const fault = faults.get(`${kind}/${suffix ? `${name}-${suffix}` : name}`)?.get(field)
@@ -68,12 +78,13 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
     values.map((option) => ({ value: option, label: t(`new.${option}`) }))
   return (
     <div className="stack">
+      {isFarm && <p>{t('farm.hint')}</p>}
       <Panel title={t('new.what')}>
         <div className="stack">
           <NameFields names={names} />
           <Select
             label={t('new.serviceType')}
-            data={toOptions(['program', 'unit', 'database', 'dataOnly'])}
+            data={toOptions(['program', 'unit', ...(isFarm ? [] : ['database', 'dataOnly'])])}
             value={serviceType}
             onChange={(next) =>
               update({
@@ -113,7 +124,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
         <div className="stack">
           <TextInput
             label={t('new.address')}
-            description={t('new.addressHint')}
+            description={t(isFarm ? 'farm.addressHint' : 'new.addressHint')}
             placeholder="192.0.2.100/24"
             value={answers.address}
             onChange={(event) => update({ address: event.currentTarget.value.trim() })}
@@ -124,6 +135,13 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
           />
         </div>
       </Panel>
+      {balancing && (
+        <BalancingFields
+          {...{ members, excluded, balancing }}
+          onExclude={setExcluded}
+          onChange={(changed) => update({ balancing: changed })}
+        />
+      )}
       {isDatabase ? (
         <Panel title={t('new.more')}>
           <div className="stack">
@@ -143,15 +161,17 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
         </Panel>
       ) : (
         <>
-          <Panel title={t('new.more')}>
+          <Panel title={t(isFarm ? 'group.monitors' : 'new.more')}>
             <div className="stack">
-              <Select
-                label={t('new.storage')}
-                data={toOptions(['noData', 'directory', 'sharedDisk'])}
-                value={storage}
-                onChange={(next) => update({ storage: next as WizardAnswers['storage'] })}
-                allowDeselect={false}
-              />
+              {!isFarm && (
+                <Select
+                  label={t('new.storage')}
+                  data={toOptions(['noData', 'directory', 'sharedDisk'])}
+                  value={storage}
+                  onChange={(next) => update({ storage: next as WizardAnswers['storage'] })}
+                  allowDeselect={false}
+                />
+              )}
               {storage === 'directory' && (
                 <>
                   <TextInput
@@ -189,12 +209,14 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
                   />
                 </>
               )}
-              <StandbyNodesField
-                cluster={cluster}
-                source={source}
-                excluded={excluded}
-                onChange={setExcluded}
-              />
+              {!isFarm && (
+                <StandbyNodesField
+                  cluster={cluster}
+                  source={source}
+                  excluded={excluded}
+                  onChange={setExcluded}
+                />
+              )}
               {serviceType !== 'dataOnly' && (
                 <Input.Wrapper label={t('new.check')} description={t('new.checkHint')}>
                   <SegmentedControl
@@ -238,7 +260,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
           <Review
             draft={{
               ...createNewDraft(cluster.id, items),
-              reset: async () => setAnswers(DEFAULT_ANSWERS),
+              reset: async () => setAnswers(defaults),
             }}
             active=""
             onFaults={setFaults}
