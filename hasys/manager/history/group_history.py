@@ -17,6 +17,8 @@ from hasys.api.schema.failover_timeline import (
 )
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.history.availability_calculation import (
+    DELETED_REASON,
+    FAILURE_REASONS,
     NODE_DOWN_REASONS,
     NODE_UP_REASON,
     TRANSITION_REASONS,
@@ -27,7 +29,7 @@ from hasys.manager.history.availability_calculation import (
 )
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.failover_timelines import is_move_start, outage_range
-from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
+from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS, INTERRUPTED, UP_REASONS
 from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS, group_contiguous_periods
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.notifications.manager_event_reasons import GROUP_DOWN, GROUP_UNKNOWN
@@ -42,6 +44,7 @@ _MAX_EVENTS = 200
 _PAGE_SIZE, _MAX_PAGES = 20, 50
 """The limits of the backward search for the last event that shows whether a group served."""
 _OUTAGE_REASONS = (GROUP_DOWN, GROUP_UNKNOWN)
+_BLOCKAGE_END_REASONS = (*UP_REASONS, *START_REASONS, "GroupStopped", DELETED_REASON)
 _ADOPTION_LAG_MICROS = 60_000_000
 """A new leader adopts a group that runs under a quorum override at most this long after its election."""
 
@@ -72,9 +75,10 @@ class GroupHistory:
     async def moves(self, search: SearchQuery, span: TimeSpan, limit: int) -> list[MoveRecord]:
         """Return up to ``limit`` matching moves that started within the span, newest first.
 
-        An observed outage that no move has ended is listed as a move of the kind ``outage``.
+        An outage that is not part of a move is listed as a move of the kind ``outage``.
         """
-        start_search = replace(search, required=(*search.required, reason_terms((*START_REASONS, *_OUTAGE_REASONS))))
+        reasons = reason_terms((*START_REASONS, *_OUTAGE_REASONS, *FAILURE_REASONS))
+        start_search = replace(search, required=(*search.required, reasons))
         observed: dict[str, dict[str, list[GroupStatePeriod]]] = {}
         records: list[MoveRecord] = []
         while len(records) < limit and (starts := await self._events.find(start_search, span, limit - len(records))):
@@ -91,6 +95,9 @@ class GroupHistory:
         """Return the record that begins with this event, or None if another record shows the event's outage."""
         move = await self._load_move(start) if is_move_start(start.event) else None
         cluster, group = start.cluster, event_group(start.event)
+        if start.event.reason in FAILURE_REASONS:
+            is_observed = any(period.begin <= start.id <= period.end for period in periods)
+            return None if is_observed else await self._load_blockage(start)
         if start.event.reason == GROUP_DOWN and start.event.epoch:  # an unobserved restart, whose downtime is unknown
             return MoveRecord(start.id, cluster, _outage_timeline(start.event, ()))
         episodes = [TimeSpan(items[0].begin, items[-1].end) for items in group_contiguous_periods(periods)]
@@ -118,6 +125,26 @@ class GroupHistory:
             return None
         is_ongoing = episode == episodes[-1] and self._outages is not None and self._outages.is_down(cluster, group)
         return MoveRecord(start.id, cluster, _outage_timeline(start.event, intervals), downtime, is_ongoing)
+
+    async def _load_blockage(self, start: StoredEvent) -> MoveRecord | None:
+        """Return the outage of a serving group that has failed or lost its node, and could not move at once."""
+        cluster, group = start.cluster, event_group(start.event)
+        before = await self.last_transitions_before(cluster, group, start.id)
+        if is_instance(group) or not before or before[-1].reason not in (*UP_REASONS, INTERRUPTED):
+            return None
+        search = SearchQuery((group_terms(cluster, group), reason_terms(_BLOCKAGE_END_REASONS)))
+        for end in await self._events.find(search, TimeSpan(start.id), 1, oldest_first=True):
+            move = (await self._load_move(end)).timeline if is_move_start(end.event) else None
+            if move is not None and outage_range(move) is not None and move.start_ns // 1000 <= start.id:
+                return None  # The move's own downtime includes the wait.
+            alerts = SearchQuery((group_terms(cluster, group), reason_terms([GROUP_DOWN])))
+            nearby = TimeSpan(start.id - MAX_REPORT_LAG_MICROS, end.id)
+            if any(alert.event.epoch for alert in await self._events.find(alerts, nearby, _PAGE_SIZE)):
+                return None  # This is only the end of an unobserved outage, which has its own record.
+            timeline, downtime = _outage_timeline(start.event, ()), end.id - start.id
+            mark = TimelineMark(0.0, downtime / 1e6, start.event.node, timeline.cause, GROUP_DOWN)
+            return MoveRecord(start.id, cluster, replace(timeline, marks=(mark,)), downtime)
+        return MoveRecord(start.id, cluster, _outage_timeline(start.event, ()), is_ongoing=True)
 
     async def _has_move_across(self, cluster: str, group: str, time: int) -> bool:
         """Return whether a move was in progress at this time and then succeeded, so that it shows the downtime."""

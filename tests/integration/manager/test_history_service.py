@@ -276,3 +276,27 @@ async def test_events_of_audits_and_reports_cannot_be_excluded(database: Databas
     readers = [*ROOT.glob("hasys/manager/history/*.py"), ROOT / "hasys/api/schema/failover_timeline.py"]
     source = "".join(path.read_text("utf-8") for path in readers if path.stem != "event_selection")
     assert [reason for reason in OPTIONAL_REASONS if reason not in CATALOG or f'"{reason}"' in source] == []
+
+
+@proves("F13")
+@pytest.mark.parametrize(
+    ("ending", "expected"),
+    [
+        ([], ("outage", 0, "")),
+        ([event(11, "GroupRunning", 10_240, group="web", node="n2", epoch=2)], ("outage", 240, "GroupRecovered")),
+        (
+            [
+                event(11, "FailoverStarted", 10_240, group="web", epoch=3, took=241),
+                event(12, "GroupRunning", 10_242, group="web", epoch=3),
+            ],
+            ("failover", 243, "GroupRunning"),
+        ),
+    ],
+)
+async def test_outage_of_a_blocked_group_is_listed_once(
+    populated: Database, ending: list[objects.Event], expected: tuple[str, int, str]
+) -> None:
+    blocked = [event(9 + i, "GroupBlocked", 10_000 + i, group="web", node="n2", epoch=2) for i in range(2)]
+    await EventStore(populated).add("a", [*blocked, *ending])
+    moves = (await history_service(populated).moves(pb.MovesRequest(group="web"), REQUESTER)).moves[:-2]
+    assert [(move.kind, move.outage.ToSeconds(), move.ended) for move in moves] == [expected]

@@ -1,5 +1,4 @@
 import { Button, Center, Loader, SegmentedControl, Title } from '@mantine/core'
-import { useDebouncedValue } from '@mantine/hooks'
 import { keepPreviousData, useInfiniteQuery, useQuery } from '@tanstack/react-query'
 import { useCallback, useEffect, useMemo, useState } from 'react'
 import { rpc } from '../api/client'
@@ -21,7 +20,8 @@ import {
   RANGE_PRESETS,
   toggleSearchTerm,
 } from '../state/eventHistory'
-import { getManagerTime, useSnapshot } from '../state/liveStore'
+import { useLatestEventKey } from '../state/latestEvent'
+import { getManagerTime } from '../state/liveStore'
 import { useUrlParam } from '../state/url'
 import classes from './Events.module.css'
 
@@ -140,18 +140,6 @@ export default function Events() {
       )}
     </div>
   )
-}
-
-/**
- * Return a key that changes shortly after any cluster reports an event. By then the manager has stored the
- * event.
- */
-function useLatestEventKey(): string {
-  const { clusters } = useSnapshot()
-  const last = [...clusters.values()]
-    .map((cluster) => `${cluster.id}/${cluster.events.at(-1)?.metadata?.name}`)
-    .join()
-  return useDebouncedValue(last, 700)[0]
 }
 
 /**

@@ -1,6 +1,6 @@
 import { Anchor, Button, Center, Loader, Select, Title } from '@mantine/core'
 import { useInfiniteQuery } from '@tanstack/react-query'
-import { useState } from 'react'
+import { useEffect, useState } from 'react'
 import { Link } from 'wouter'
 import { rpc } from '../api/client'
 import { GroupName } from '../components/GroupName'
@@ -9,6 +9,7 @@ import { MoveTimeline, MoveTimelineBar } from '../components/history/MoveTimelin
 import { type Move, Past } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { displayName } from '../state/displayName'
+import { useLatestEventKey } from '../state/latestEvent'
 import { useSnapshot } from '../state/liveStore'
 import { groupPath, useUrlParam } from '../state/url'
 import classes from './Moves.module.css'
@@ -30,6 +31,10 @@ export default function Moves() {
     getNextPageParam: (last) => last.after || undefined,
     refetchInterval: 30_000,
   })
+  const latestEventKey = useLatestEventKey()
+  useEffect(() => {
+    if (latestEventKey) void pages.refetch({ cancelRefetch: false })
+  }, [latestEventKey, pages.refetch])
   const [exportError, setExportError] = useState<Error>()
   const error = pages.error ?? exportError
   const moves = pages.data?.pages.flatMap((page) => page.moves) ?? []
@@ -51,12 +56,29 @@ export default function Moves() {
       )}
       {moves.length > 0 && (
         <ol className={classes.all}>
+          <li className={`${classes.line} ${classes.headings}`} aria-hidden>
+            {['layout.time', 'common.group', 'moves.kind', 'moves.cause'].map((key) => (
+              <span key={key}>{t(key)}</span>
+            ))}
+            <span className={classes.outage}>{t('moves.downtime')}</span>
+            <span>{t('moves.phases')}</span>
+          </li>
           {moves.map((move) => (
             <li key={`${move.cluster}/${move.group}/${move.epoch}/${move.begin?.seconds}`}>
               <MoveRow move={move} onSelect={() => setFilter(`${move.cluster}/${move.group}`)} />
             </li>
           ))}
         </ol>
+      )}
+      {moves.length > 0 && (
+        <p className={`row wrap quiet small ${classes.legend}`}>
+          {['alone', 'moving', 'well', 'failed'].map((health) => (
+            <span key={health} data-health={health}>
+              {t(`moves.phase_${health}`)}
+            </span>
+          ))}
+          <span>{t('moves.phasesHint')}</span>
+        </p>
       )}
       {!moves.length && pages.isSuccess && <Center className="quiet">{t('moves.none')}</Center>}
       {pages.isPending && (
@@ -156,6 +178,12 @@ function OutageCell({ move }: { move: Move }) {
   const view = useSnapshot().clusters.get(move.cluster)?.groups.get(move.group)?.view
   if (FAILURE_REASONS.includes(move.ended))
     return <div className={classes.outage}>{<b data-health="failed">{t('moves.failed')}</b>}</div>
+  if (!move.ended && move.kind === 'outage')
+    return (
+      <div className={classes.outage}>
+        <b data-health="failed">{t('moves.stillDown')}</b>
+      </div>
+    )
   if (!move.ended) return <div className={classes.outage}>{t('moves.inProgress')}</div>
   if (!move.outage && move.kind === 'outage')
     return <div className={classes.outage}>{t('moves.unknownOutage')}</div>
@@ -163,7 +191,8 @@ function OutageCell({ move }: { move: Move }) {
   const outageMs = Number(move.outage.seconds) * 1000 + move.outage.nanos / 1e6
   const bound = view?.failoverBound
   const boundMs = bound ? Number(bound.seconds) * 1000 + bound.nanos / 1e6 : 0
-  const exceeded = move.kind === 'failover' && boundMs > 0 && outageMs > boundMs
+  const exceeded =
+    move.kind === 'failover' && boundMs > 0 && outageMs > boundMs && duration(outageMs) !== duration(boundMs)
   return (
     <div className={classes.outage}>
       <b>{duration(outageMs)}</b>

@@ -131,6 +131,8 @@ function EventRow({
             {t(`advice.${event.reason}`, { defaultValue: '' }) || fillAdvice(entry.advice, entry)}
           </p>
         )}
+      </div>
+      <div>
         {(event.type !== 'Normal' || entry.acknowledged) && (
           <AcknowledgeButton
             cluster={entry.cluster}
