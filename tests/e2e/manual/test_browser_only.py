@@ -16,6 +16,7 @@ from playwright.sync_api import Browser, Page, expect
 from hasys.lab.shell import until
 from tests.e2e.browser import protecting, recovery
 from tests.e2e.browser import servers as server_flows
+from tests.e2e.browser.navigation import open_view
 from tests.e2e.browser.page_texts import button, page_text
 from tests.e2e.browser.rights import PASSWORD
 from tests.e2e.manual import browser as ui
@@ -92,7 +93,7 @@ def add_viewer(tab: Page, language: str, group: str) -> str:
 
 
 def protect_manager(tab: Page, language: str) -> None:
-    open_menu(tab, language, "menu.clusters")
+    open_view(tab, language, "menu.clusters")
     button(tab, language, "managerProtection.protect").click()
     tab.get_by_label(page_text(language, "managerProtection.virtualIp")).fill(MANAGER_ADDRESS)
     button(tab.get_by_role("dialog"), language, "managerProtection.protect").click()

@@ -14,6 +14,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from hasys.lab.shell import LabError
 from hasys.manager.auth import totp
+from tests.e2e.browser.navigation import open_view
 from tests.e2e.manual import browser as ui
 from tests.e2e.manual import identity_servers as company
 from tests.e2e.manual.images import Images
@@ -59,7 +60,7 @@ def admin(servers: Servers, browser: Browser) -> Page:
 def install_manager(page: Reader, browser: Browser) -> Page:
     tab = ui.redeem_link(browser, ui.find_link(page.run_through("install --start")), username="kim")
     output = page.run_through("hasys manager invite")
-    ui.navigate(tab, "Clusters")
+    open_view(tab, "en", "menu.clusters")
     ui.click(tab, "Add cluster")
     tab.get_by_label("Paste the command's output").fill(output)
     ui.confirm(tab, "Add cluster")
@@ -252,7 +253,7 @@ def test_second_factor(page: Reader, admin: Page, browser: Browser) -> None:
     ui.log_in(browser, MANAGER, "kim")
 
 
-@pytest.mark.page("guides/alerts.md")
+@pytest.mark.page("guides/alerts.md", "Send alerts while the manager is down", "Remove a notifier")
 def test_notifications(servers: Servers, page: Reader, admin: Page) -> None:
     receiver = Receiver(servers.lab, company.ADDRESS)
     ui.navigate(admin, "Notifications")
