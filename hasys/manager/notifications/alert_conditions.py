@@ -228,11 +228,11 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
     moved = list(filter(outages.has_failed_over, outages.groups))
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP and name not in moved]
     lost = [node.name for node in cluster.state.nodes() if node.state == NodeState.LOST]
-    parts = (
+    parts = (  # The server comes first, because an SMS is cut after 90 bytes.
+        (lost, msg("alert.members_lost", "no response from {names}", names=_format_names(lost))),
         (down, msg("alert.groups_down", "groups down: {names}", names=_format_names(down))),
         (moved, msg("alert.groups_failed_over", "groups failed over: {names}", names=_format_names(moved))),
         (running, msg("alert.groups_still_running", "groups still running: {names}", names=_format_names(running))),
-        (lost, msg("alert.members_lost", "members lost: {names}", names=_format_names(lost))),
     )
     cause = join_texts("; ", (text for names, text in parts if names))
     return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster_contact(cluster), cause)

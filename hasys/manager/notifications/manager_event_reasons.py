@@ -41,7 +41,7 @@ ADVICE: Mapping[str, str] = {
     MAJORITY_LOST: msg(
         "alert.advice_majority_lost",
         "Start or reconnect the missing members. If that is impossible and a group is down, use the page Recovery in "
-        "the web manager, or 'hasys menu' on a surviving node.",
+        "the web manager, or 'hasys recover' on a surviving node.",
     ),
     CLUSTER_UNREACHABLE: msg(
         "alert.advice_cluster_unreachable",

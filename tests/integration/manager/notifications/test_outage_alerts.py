@@ -14,7 +14,7 @@ from tests.support.manager.statuses import with_majority, without_majority
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
-LOST = "[Critical] cluster factory has no majority: groups down: web; members lost: n1, w, and 1 more - factory"
+LOST = "[Critical] cluster factory has no majority: no response from n1, w; groups down: web, and 1 more - factory"
 RESTORED = "[OK] cluster factory has a majority again, and 1 more - factory"
 
 
