@@ -14,6 +14,7 @@ import click
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps import notifier_steps
 from hasys.api.schema.node_steps.base import Reply, StepCall
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.user_roles import Role
 from hasys.cli import alert_contact
 from hasys.cli.cluster_connection import run_with_client
@@ -43,7 +44,8 @@ from hasys.workflows.progress import ignore_progress
 _NOTIFIER_COUNT = 2
 """More notifiers would only spread the passwords of the contacts further."""
 _NOTIFIER_PREFIX = "notifier-"
-_CALL_TIMEOUT_SECONDS = 60.0
+_CALL_TIMEOUT_SECONDS = 600.0
+"""A test waits for the timeout of each recipient in turn."""
 
 
 class AlertSetup:
@@ -74,7 +76,7 @@ class AlertSetup:
         if contact is not None:
             contact.page = self._url
         contacts = self._call(pb.AlertSetupRequest(contact=contact)).contacts
-        failures = []
+        failures = self._test_manager() if contacts and (contact is None or contact.mail.shared) else []
         for node in nodes:
             try:
                 self._install_notifier(node, authority, has_contacts=bool(contacts))
@@ -83,8 +85,7 @@ class AlertSetup:
         if failures:
             summary = msg(
                 "alert_setup.incomplete",
-                "a failure of {node} may not be reported yet; fix the following, then run 'hasys manager alerts'",
-                node=self._local.name,
+                "some alerts would not arrive; fix the following, then run 'hasys manager alerts'",
             )
             raise Refused(concat(summary, *failures))
         if contacts:
@@ -201,6 +202,15 @@ class AlertSetup:
                     name=name,
                 )
             )
+
+    def _test_manager(self) -> list[str]:
+        """Have the manager send its test messages, and return a line for each failure."""
+        node, tests = self._local.name, self._call(pb.AlertSetupRequest(test=True)).tests
+        if any(test.sent for test in tests.values()):
+            print_message(msg("alert_setup.test_sent", "sent a test message from {node}", node=node))
+        return [
+            concat(f"\n{node}: {name}: ", get_prose(test, "answer")) for name, test in tests.items() if not test.sent
+        ]
 
     def _install_notifier(self, node: str, authority: CertificateAuthority, *, has_contacts: bool) -> None:
         key = _call_node(node, notifier_steps.prepare(self._url))

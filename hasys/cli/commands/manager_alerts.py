@@ -57,8 +57,8 @@ def alerts(
     Up to two other servers get a fallback notifier, which sends the alerts while the manager is down. You get a test
     message from each of them.
 
-    Without --mail, the command only sets up and tests the notifiers. Use this after you replace a server, or for the
-    contacts that you add in the web manager: SMS, chat, an HTTP request or a command.
+    Without --mail, the command does the same for the existing contacts. Use this after you replace a server, or for
+    the contacts that you add in the web manager: SMS, chat, an HTTP request or a command.
     """
     if (smtp and not recipients) or (not smtp and (smtp_user or smtp_security or smtp_ca or sender)):
         raise click.UsageError(msg("alert_setup.mail_and_smtp", "specify both --mail ADDRESS and --smtp HOST"))

@@ -13,6 +13,7 @@ from hasys.cli.job_warnings import warn_about_gated_jobs
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
+from hasys.node.installation.manager_systemd_units import describe_remaining_services
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.membership.leave import was_removed
 
@@ -65,3 +66,5 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
         click.confirm(translate(question, err=True), abort=True, err=True)
     ctx.invoke(install, path=config.path, remove=True, unit_dir=unit_dir)
     echo(next_steps)
+    for line in describe_remaining_services():
+        echo(line, err=True)

@@ -60,6 +60,11 @@ class Setup:
             await asyncio.to_thread(self._registry.revoke, request.revoke, cluster)
             action = msg("audit.notifier_revoked", "revoked the fallback notifier on {node}", node=request.revoke)
             await self._accounts.audit(root.name, action, root.address)
+        elif request.test:
+            contacts = self._store.alerted_contacts(cluster)
+            results = await asyncio.gather(*(self._notifications.test(contact, root) for contact in contacts))
+            for contact, result in zip(contacts, results, strict=True):
+                response.tests[contact.name].CopyFrom(result)
         response.contacts.extend(contact.name for contact in self._store.alerted_contacts(cluster))
         notifiers = await asyncio.to_thread(self._registry.statuses)
         response.notifiers.extend(notifier.name for notifier in notifiers if notifier.cluster == cluster)

@@ -4517,6 +4517,7 @@ class AlertSetupRequest(_message.Message):
     CONTACT_FIELD_NUMBER: _builtins.int
     INVITE_FIELD_NUMBER: _builtins.int
     REVOKE_FIELD_NUMBER: _builtins.int
+    TEST_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """The cluster ID."""
     url: _builtins.str
@@ -4525,6 +4526,8 @@ class AlertSetupRequest(_message.Message):
     """Invite a notifier on this member."""
     revoke: _builtins.str
     """Revoke the notifier on this member."""
+    test: _builtins.bool
+    """Send a test message to each contact of the cluster."""
     @_builtins.property
     def contact(self) -> Global___Contact:
         """Add this email contact, or update the one that has its name."""
@@ -4537,12 +4540,13 @@ class AlertSetupRequest(_message.Message):
         contact: Global___Contact | None = ...,
         invite: _builtins.str = ...,
         revoke: _builtins.str = ...,
+        test: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step", "test", b"test"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step", "test", b"test", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["contact", "invite", "revoke"]  # noqa: Y015
+    _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["contact", "invite", "revoke", "test"]  # noqa: Y015
     _WhichOneofArgType_step: _TypeAlias = _typing.Literal["step", b"step"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_step) -> _WhichOneofReturnType_step | None: ...
 
@@ -4554,9 +4558,31 @@ class AlertSetupResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class TestsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___TestResponse: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___TestResponse | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TOKEN_FIELD_NUMBER: _builtins.int
     CONTACTS_FIELD_NUMBER: _builtins.int
     NOTIFIERS_FIELD_NUMBER: _builtins.int
+    TESTS_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     """The token of the invited notifier."""
     @_builtins.property
@@ -4567,16 +4593,21 @@ class AlertSetupResponse(_message.Message):
     def notifiers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members of the cluster that have a notifier."""
 
+    @_builtins.property
+    def tests(self) -> _containers.MessageMap[_builtins.str, Global___TestResponse]:
+        """By the name of the contact."""
+
     def __init__(
         self,
         *,
         token: _builtins.str = ...,
         contacts: _abc.Iterable[_builtins.str] | None = ...,
         notifiers: _abc.Iterable[_builtins.str] | None = ...,
+        tests: _abc.Mapping[_builtins.str, Global___TestResponse] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "notifiers", b"notifiers", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "notifiers", b"notifiers", "tests", b"tests", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

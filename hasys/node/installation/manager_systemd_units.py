@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
@@ -155,3 +156,18 @@ def describe_missing_libraries() -> str:
         "the libraries of the web manager are not installed; run: {command}",
         command=f"{sys.executable} -m pip install 'hasys[manager]'",
     )
+
+
+def describe_remaining_services() -> Iterator[str]:
+    """Yield how to remove each service that would keep sending alerts after this machine's node is gone."""
+    for unit, command in (
+        (MANAGER_UNIT, "hasys manager install --remove"),
+        (NOTIFIER_SERVICE.unit, "hasys manager notifier install --remove"),
+    ):
+        if (UNIT_DIR / unit).exists():
+            yield msg(
+                "install.service_remains",
+                "{unit} is still installed and sends alerts; to remove it, run: {command}",
+                unit=unit,
+                command=command,
+            )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 from contextlib import suppress
 from dataclasses import replace
@@ -11,6 +12,7 @@ from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.certificates.renewal import find_local_ca
+from hasys.node.installation.manager_systemd_units import NOTIFIER_DIR
 from hasys.node.installation.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.node.membership import invitations
 from hasys.util import grpc_event_loop
@@ -92,6 +94,10 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
             )
         )
     remove_drop_ins(config)
+    if config.me.runs_groups and os.access(NOTIFIER_DIR, os.W_OK) and config.ca.exists():
+        from hasys.node.installation.notifier_service import remove_notifier  # A witness may run on Windows.
+
+        remove_notifier(config)  # It has the passwords of the contacts.
     if ca_has_copy:
         shutil.rmtree(config.path.parent.parent / "ca")
     _remove_member_files(config, on_progress)

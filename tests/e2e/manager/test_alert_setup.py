@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shlex
 import socket
 import threading
@@ -15,8 +16,15 @@ from hasys.lab.shell import in_netns, until
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.manager import Receiver
+from tests.support.lab.protected_manager import PASSWORD, Browser
 from tests.support.manager.notifications.mailbox import Mailbox
 from tests.support.messages import has_message
+
+PROGRAM = """#!/usr/bin/python3
+import json, os, urllib.request
+urllib.request.urlopen("{url}", json.dumps(dict(sms=os.environ["HASYS_SMS"], uid=os.geteuid())).encode())
+"""
 
 
 def _start_mail_server(lab: Lab) -> Mailbox:
@@ -64,18 +72,34 @@ def test_one_command_reports_the_death_of_the_managers_server() -> None:
 
         assert has_message(shell("n1", f"! {with_mail}"), "alert_setup.plain_relay")
         shell("n1", "! systemctl cat hasys-manager")
-        assert has_message(shell("n1", f"{with_mail} --smtp-security none"), "alert_setup.done")
+        output = shell("n1", f"{with_mail} --smtp-security none")
+        assert has_message(output, "alert_setup.done")
         assert mailbox.recipients == [["kim@example.com"]] * 2
         assert has_message(shell("n2", f"! {alerts}"), "alert_setup.other_manager")
 
         shell("n1", f"{alerts} --remove")
         shell("n2", "! systemctl cat hasys-notifier && ! test -e /var/lib/private/hasys-notifier")
         shell("n1", f"{alerts} --mail lee@example.com")
-        assert sorted(mailbox.recipients[2:]) == [["kim@example.com"], ["lee@example.com"]]
+        assert sorted(mailbox.recipients[2:]) == [["kim@example.com"]] * 2 + [["lee@example.com"]] * 2
+
+        gateway, browser = Receiver(lab), Browser(lab, cluster.machine("n1").address())
+        for node in cluster.nodes:
+            script = shlex.quote(PROGRAM.format(url=gateway.url))
+            shell(node, f"echo {script} | install -D -m 755 /dev/stdin /etc/hasys-alerts/sms")
+        browser.call("Door/Enter", token=re.findall(r"/enter#(\S+)", output)[0], name="kim", password=PASSWORD)
+        browser.call("Notifications/PutContact", name="agent", language="ko", command={"program": "sms"})
+        request = {"method": "POST", "format": "json", "charset": "utf-8", "body": '{"sms": "{{sms}}"}'}
+        browser.call("Notifications/PutContact", name="sms", language="en", http={"url": gateway.url, **request})
+        shell("n1", alerts)
+        assert len(gateway.alerts) == 4
 
         lab.power_off("n1")
+        until(lambda: len(gateway.alerts) >= 6, 90, "an alert from the program and from the request")
+        for sms in gateway.alerts[4:6]:
+            assert (sms.sender, "n1" in sms.body["sms"]) == (cluster.machine("n2").address(), True), sms
+        assert 0 not in [sms.body.get("uid") for sms in gateway.alerts]
         alert = until(
-            lambda: next((mail for mail in mailbox.mails[4:] if "n1" in mail.get_content()), None), 90, "an alert"
+            lambda: next((mail for mail in mailbox.mails[10:] if "n1" in mail.get_content()), None), 90, "an alert"
         )
         assert alert is not None
         print(alert["Subject"], alert.get_content())
