@@ -20,7 +20,7 @@ def check_recipients(recipients: Sequence[str]) -> None:
         raise Refused(
             msg(
                 "contact.recipients_invalid",
-                "recipients: specify at most {limit} phone numbers or IDs without spaces, such as 010-1234-5678",
+                "recipients: specify at most {limit} phone numbers or IDs without spaces, such as 01012345678",
                 limit=_MAX_RECIPIENTS,
             )
         )

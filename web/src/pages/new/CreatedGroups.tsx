@@ -6,6 +6,7 @@ import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
 import { getGroupActions } from '../../state/actions'
+import { getActiveNodes } from '../../state/alerts'
 import { displayName } from '../../state/displayName'
 import { getGroupCondition } from '../../state/health'
 import { usePermissions } from '../../state/permissions'
@@ -32,7 +33,11 @@ function CreatedGroup({ cluster, name }: { cluster: Cluster; name: string }) {
       aside={view && <Health condition={getGroupCondition(view)} />}
     >
       <div className="stack" aria-live="polite">
-        <p>{view?.active ? t('new.runs', { node: view.active }) : t('new.starting')}</p>
+        <p>
+          {view?.active
+            ? t('new.runs', { node: getActiveNodes(view).join(', ') || view.active })
+            : t('new.starting')}
+        </p>
         {[reason, ...new Set(messages)].filter(Boolean).map((text) => (
           <p key={text} className="warn">
             {text}

@@ -97,7 +97,7 @@ export function Wizard({ cluster, isFarm = false }: { cluster: Cluster; isFarm?:
           {serviceType === 'unit' && (
             <Autocomplete
               label={t('new.unitName')}
-              description={t('new.unitHint')}
+              description={t(isFarm ? 'farm.unitHint' : 'new.unitHint')}
               placeholder="nginx.service"
               data={suggest((inventory) => inventory.units.map((unit) => unit.name)).sort()}
               limit={30}
@@ -248,7 +248,7 @@ export function Wizard({ cluster, isFarm = false }: { cluster: Cluster; isFarm?:
               )}
             </div>
           </Panel>
-          {items.length > 0 && (
+          {items.length > 0 && !isFarm && (
             <Panel title={t('settings.summary')}>
               <ul>
                 {items.flatMap((item) =>
