@@ -2,6 +2,7 @@ import { Alert, Button, Loader, Modal, TextInput } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { useI18n } from '../../i18n/format'
+import { fullName } from '../../state/displayName'
 import { getRecoveryNodes, mayRequestRecovery } from '../../state/recovery'
 import type { Cluster } from '../../state/snapshot'
 import { useTasks } from '../../state/tasks'
@@ -28,7 +29,8 @@ export function RecoverButton({ cluster, group }: RecoverProps) {
   const { t } = useI18n()
   const [open, setOpen] = useState(false)
   if (!mayRequestRecovery(cluster) || !getRecoveryNodes(cluster).length) return null
-  const title = t('recovery.recoverTitle', { name: group ?? cluster.name })
+  const name = group ? fullName(group, cluster.groups.get(group)?.labels) : cluster.name
+  const title = t('recovery.recoverTitle', { name })
   return (
     <div>
       <Button color="red" onClick={() => setOpen(true)}>
