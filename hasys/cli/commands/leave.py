@@ -10,6 +10,7 @@ from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
+from hasys.node.installation.manager_systemd_units import describe_remaining_services
 from hasys.node.membership.leave import check_quarantine_empty, leave_cluster
 
 
@@ -42,3 +43,5 @@ def leave(path: Path | None, yes: bool) -> None:
         )
         click.confirm(translate(question, err=True), abort=True, err=True)
     leave_cluster(config, echo)
+    for line in describe_remaining_services():
+        echo(line, err=True)
