@@ -128,7 +128,7 @@ test('a headline names the lost nodes that it concerns', () => {
   const lost = (name: string) => ({ nodes: [{ name, state: 'Lost' }] })
   const groups = [group('web', { redundant: false })]
   expect(textsOf(groups, lost('n2'))[0]).toBe(
-    'n2 is down or unreachable. web would not survive a node failure',
+    'n2 is down or unreachable. web would not survive another node failure',
   )
   expect(textsOf(groups, lost('n9'))[0]).toBe('web would not survive a node failure')
   expect(textsOf([], lost('n9'))[0]).toBe('n9 is down or unreachable. Cluster shop has lost a node')

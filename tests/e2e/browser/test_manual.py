@@ -65,6 +65,7 @@ class TestFailover:
         page.add_style_tag(content=HIDE_DEMO)
         expect(page.locator("[data-level=warning]")).to_contain_text(page_text(language, "alert.timeline"))
         expect(page.get_by_role("figure").first).to_contain_text(replicated_directory.PATH)
+        page.get_by_role("figure").locator("details[open] summary").click()  # It describes the host of the lab.
         bottom = page.get_by_role("figure").first.evaluate("figure => figure.getBoundingClientRect().bottom")
         page.set_viewport_size({"width": 1280, "height": round(bottom) + 12})
         page.screenshot(path=SCREENSHOT_DIR / f"failover-{language}.png")

@@ -4,7 +4,7 @@ import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
 import { useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
-import { type Alert, combineAlerts, type Incident } from '../state/alerts'
+import { type Alert, combineAlerts, getLostStandbys, type Incident } from '../state/alerts'
 import { useDismissals } from '../state/dismissals'
 import { useSnapshot } from '../state/liveStore'
 import { clusterPath, groupBackupsPath, groupPath, recoveryPath } from '../state/url'
@@ -91,7 +91,12 @@ function AlertBanner({ alert, consequences }: Incident) {
   const isExplained =
     (kind === 'quorum' || kind === 'sites') &&
     path.replace(/\/groups\/[^/]+$/, '') === clusterPath(cluster.id)
-  const causes = isExplained ? [] : describeCauses(alert, i18n)
+  const failover = consequences.find((consequence) => consequence.kind === 'failover')
+  // After a failover, the first question is whether the service runs. The missing standby comes second.
+  const hasOneCause = kind === 'alone' && rows.every(({ view }) => getLostStandbys(cluster, view).length)
+  const news = (hasOneCause && failover) || alert
+  const effects = [alert, ...consequences].filter((effect) => effect !== news)
+  const causes = isExplained || news !== alert ? [] : describeCauses(alert, i18n)
   const nextStep = isExplained ? '' : describeNextStep(alert, i18n)
   const target = getTargetPath(alert)
   const since = kind === 'down' && rows.length === 1 ? time(rows[0]?.details.since) : ''
@@ -107,13 +112,13 @@ function AlertBanner({ alert, consequences }: Incident) {
       <Icon size={22} aria-hidden />
       <div className={classes.text}>
         <p className={classes.title}>
-          {describeTitle(alert, snapshot.time, i18n)}
+          {describeTitle(alert, snapshot.time, i18n, news)}
           {details.length > 0 && <span className={classes.detail}> {details.join(' · ')}</span>}
         </p>
         {(showsAllCauses ? causes : causes.slice(0, MAX_CAUSES)).map((cause) => (
           <p key={cause}>{cause}</p>
         ))}
-        {consequences.map((consequence) => (
+        {effects.map((consequence) => (
           <p key={consequence.key}>{describeConsequence(consequence, snapshot.time, i18n)}</p>
         ))}
         <p className={classes.actions}>
@@ -131,7 +136,7 @@ function AlertBanner({ alert, consequences }: Incident) {
               {t(isAboutBackups(alert) ? 'data.open' : `alert.${kind === 'unreachable' ? 'inspect' : link}`)}
             </Link>
           )}
-          {path !== '/moves' && consequences.some((consequence) => consequence.kind === 'failover') && (
+          {path !== '/moves' && failover && (
             <Link href="/moves" className={classes.action}>
               {t('alert.timeline')}
             </Link>

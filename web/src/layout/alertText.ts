@@ -29,8 +29,8 @@ export const getLastFailoverTime = (alert: Alert) => Math.max(0, ...alert.rows.m
 export const isClusterAlert = ({ kind }: Alert) => ['sites', 'quorum', 'unreachable', 'nodes'].includes(kind)
 
 /** Return the headline. It names the lost nodes, which may be running behind a broken link. */
-export function describeTitle(alert: Alert, now: number, i18n: I18n): string {
-  const problem = describeProblem(alert, now, i18n)
+export function describeTitle(alert: Alert, now: number, i18n: I18n, news = alert): string {
+  const problem = describeProblem(news, now, i18n)
   const lost = ['quorum', 'down', 'degraded', 'alone', 'nodes'].includes(alert.kind)
     ? getAffectedNodes(alert)
     : []
@@ -44,8 +44,9 @@ function describeProblem(alert: Alert, now: number, { t, ago }: I18n): string {
   const { kind, cluster, rows } = alert
   if (isClusterAlert(alert)) return t(`alert.${kind}`, { cluster: cluster.name })
   const age = kind === 'failover' ? ago(now - getLastFailoverTime(alert)) || t('alert.justNow') : ''
-  if (rows.length > 1) return t(`alert.${kind}Many`, { count: rows.length, ago: age })
-  return t(`alert.${kind}`, {
+  const key = kind === 'alone' && getAffectedNodes(alert).length ? 'aloneNow' : kind
+  if (rows.length > 1) return t(`alert.${key}Many`, { count: rows.length, ago: age })
+  return t(`alert.${key}`, {
     group: rows[0]?.displayName,
     node: rows[0]?.details.lastFailover?.node,
     ago: age,

@@ -34,9 +34,10 @@ import { useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { getGroupActions } from '../state/actions'
 import { getProductName, isInHandover, isWithOtherManager } from '../state/adoption'
+import { getLostStandbys } from '../state/alerts'
 import { displayName } from '../state/displayName'
 import { canFailOver, getGroupCondition, needsAttention } from '../state/health'
-import { useSnapshot } from '../state/liveStore'
+import { getNodes, useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
 import { insertByTime, useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
@@ -238,6 +239,7 @@ function StatusSummary({
         ? t('group.notRunning', { group: displayName(view.name, view.labels), time: since })
         : t('action.notRunning', { group: displayName(view.name, view.labels) })
   const cause = view.active && !view.heldBy ? details.cause : view.reason
+  const isStandbyLost = getLostStandbys({ nodes: getNodes(clusterId) }, view).length > 0
   const outlook = unreachable
     ? ''
     : view.active
@@ -251,7 +253,7 @@ function StatusSummary({
       {cause && ` ${t('group.because', { cause: cause })}`}{' '}
       {outlook && (
         <>
-          {canFailOver(view) ? t('group.ifLost', { node: view.active }) : t('group.atRisk')}{' '}
+          {canFailOver(view) ? t('group.ifLost', { node: view.active }) : !isStandbyLost && t('group.atRisk')}{' '}
           <b className={canFailOver(view) ? undefined : 'warn'}>{outlook}.</b>
         </>
       )}
