@@ -38,12 +38,12 @@ from hasys.model.manager_protection import MANAGER_UNIT, format_endpoint
 from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util import envelopes, systemd
+from hasys.workflows.manager_enrollment import NOTIFIER_PREFIX, notifier_name
 from hasys.workflows.node_calls import CallError, call_step, reachable_servers
 from hasys.workflows.progress import ignore_progress
 
 _NOTIFIER_COUNT = 2
 """More notifiers would only spread the passwords of the contacts further."""
-_NOTIFIER_PREFIX = "notifier-"
 _CALL_TIMEOUT_SECONDS = 600.0
 """A test waits for the timeout of each recipient in turn."""
 
@@ -123,7 +123,7 @@ class AlertSetup:
 
     def _revoke_notifier(self, node: str) -> None:
         with suppress(NotFound):
-            run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", _enrollment_name(node))))
+            run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", notifier_name(node))))
         self._call(pb.AlertSetupRequest(revoke=node))
         print_message(msg("cli_notifier.revoked", "The notifier on {member} is revoked.", member=node))
 
@@ -133,7 +133,7 @@ class AlertSetup:
             obj.manager.metadata.name for obj in run_with_client(lambda cluster: cluster.list("Manager")).objects
         }
         enrolled -= set(find_enrollments(self._data_dir.clusters_dir).values())
-        if others := sorted(name for name in enrolled if not name.startswith(_NOTIFIER_PREFIX)):
+        if others := sorted(name for name in enrolled if not name.startswith(NOTIFIER_PREFIX)):
             raise Refused(
                 msg(
                     "alert_setup.other_manager",
@@ -216,7 +216,7 @@ class AlertSetup:
         key = _call_node(node, notifier_steps.prepare(self._url))
         with tempfile.TemporaryDirectory() as scratch:
             directory, rights = Path(scratch, "client"), ManagerRights(Role.VIEWER, grant=False)
-            enroll_in_directory(authority, _enrollment_name(node), rights, lambda _: directory, ignore_progress)
+            enroll_in_directory(authority, notifier_name(node), rights, lambda _: directory, ignore_progress)
             files = {file.name: file.read_text("utf-8") for file in directory.iterdir()}
         files[notifier_steps.TOKEN_ENTRY] = self._call(pb.AlertSetupRequest(invite=node, url=self._url)).token
         _call_node(node, notifier_steps.install(Envelope(key, envelopes.seal(key, files))))
@@ -259,10 +259,6 @@ def _load_authority() -> CertificateAuthority:
             )
         )
     return CertificateAuthority.load(directory)
-
-
-def _enrollment_name(node: str) -> str:
-    return f"{_NOTIFIER_PREFIX}{node}"[:63].rstrip("-")
 
 
 def _call_node(node: str, call: StepCall[Reply]) -> Reply:

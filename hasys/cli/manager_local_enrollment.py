@@ -51,8 +51,9 @@ def plan_local_enrollment(clusters_dir: Path, ceiling: str | None, yes: bool) ->
     if not (ca / "ca.key").is_file():
         advice = msg(
             "cli_manager.local_no_ca_key",
-            "this server cannot add its cluster to the manager, because it does not have the CA key; run 'hasys cert "
-            "fetch-ca' and repeat this command, or use 'hasys manager invite' on a server that has the key",
+            "this server cannot add its cluster to the manager, because it does not have the CA key; run 'hasys "
+            "cluster cert fetch-ca' and repeat this command, or use 'hasys manager invite' on a server that has "
+            "the key",
         )
         if ceiling is not None:
             raise ConfigRefused(advice)

@@ -10,6 +10,12 @@ from hasys.v1 import objects_pb2 as pb
 
 _MAX_PREFIX_CHARS = 48
 """The longest manager name that leaves room for ``-administrators`` in a DNS label."""
+NOTIFIER_PREFIX = "notifier-"
+
+
+def notifier_name(node: str) -> str:
+    """Return the name of the Manager through which the fallback notifier of a node reads the cluster."""
+    return f"{NOTIFIER_PREFIX}{node}"[:63].rstrip("-")
 
 
 def manager_object(name: str, ceiling: Role, certificate: str) -> pb.Object:

@@ -19,6 +19,7 @@ from hasys.api.schema.node_steps import (
     group_steps,
     job_steps,
     kit_steps,
+    notifier_steps,
     preparation_steps,
     restore_steps,
     schedule_steps,
@@ -61,6 +62,7 @@ LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == prepara
 LATER_STEPS |= {
     getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")
 }
+LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == notifier_steps.__name__}
 LATER_STEPS |= {settings_steps.check, settings_steps.change}
 LATER_STEPS |= {kit_steps.repair, kit_steps.restore_config_files, kit_steps.install_setup}
 

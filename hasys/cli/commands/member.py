@@ -48,6 +48,7 @@ from hasys.util.files import lock_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manager_enrollment import NOTIFIER_PREFIX, notifier_name
 from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_node, load_group, node_names
 from hasys.workflows.membership.members import add_member, check_no_group_stranded, remove_from_groups
 from hasys.workflows.membership.policy_changes import describe_policy, wait_for_policy_change
@@ -308,11 +309,36 @@ def replace(
         peer = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
         show = partial(_print_join_instructions, peer)
         replace_peer(survivor, old, peer, timeout, confirmed=yes, accept_loss=accept_loss, print_instructions=show)
+        _advise_on_alerts(old, name)
         return
     if all(ctx.get_parameter_source(option) is ParameterSource.DEFAULT for option in ("role", "site")):
         role, site = _choose_role_and_site(old, name) or (role, site)
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
     _print_membership(grpc_event_loop.run(_replace_member(old, new, timeout, yes=yes)))
+    _advise_on_alerts(old, name)
+
+
+def _advise_on_alerts(old: str, new: str) -> None:
+    """Say how to restore the alerts, because the old machine may have had the web manager or a fallback notifier."""
+    with suppress(HasysError):  # The replacement itself has succeeded.
+        managers = cluster_connection.run_with_client(lambda cluster: cluster.list("Manager")).objects
+        names = [obj.manager.metadata.name for obj in managers]
+        if any(name.startswith(NOTIFIER_PREFIX) for name in names):
+            echo(
+                msg(
+                    "alert_setup.after_replacement", "{node} sends no alerts yet; run 'hasys manager alerts'", node=new
+                ),
+                err=True,
+            )
+        if old != new and notifier_name(old) in names:
+            advice = msg(
+                "alert_setup.revoke_replaced",
+                "the old notifier still has access; run 'hasys manager revoke {name}' and 'hasys manager notifier "
+                "revoke {node}'",
+                name=notifier_name(old),
+                node=old,
+            )
+            echo(advice, err=True)
 
 
 def _is_interactive() -> bool:

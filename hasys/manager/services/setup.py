@@ -65,7 +65,8 @@ class Setup:
             results = await asyncio.gather(*(self._notifications.test(contact, root) for contact in contacts))
             for contact, result in zip(contacts, results, strict=True):
                 response.tests[contact.name].CopyFrom(result)
-        response.contacts.extend(contact.name for contact in self._store.alerted_contacts(cluster))
+        for contact in self._store.alerted_contacts(cluster):
+            response.contacts.extend(contact.mail.recipients or [contact.name])
         notifiers = await asyncio.to_thread(self._registry.statuses)
         response.notifiers.extend(notifier.name for notifier in notifiers if notifier.cluster == cluster)
         return pb.Sealed(content=seal(key, response))
@@ -74,7 +75,9 @@ class Setup:
         """Add or update a contact. Its server becomes the shared one, unless that would affect other contacts."""
         contact = pb.Contact()
         contact.CopyFrom(next((old for old in self._store.contacts.values() if old.name == new.name), new))
+        recipients = dict.fromkeys((*contact.mail.recipients, *new.mail.recipients))
         contact.mail.CopyFrom(new.mail)
+        contact.mail.recipients[:] = list(recipients)
         contact.authority, contact.off = new.authority, False
         users = [user.name for user in self._store.contacts_of_mail_server()]
         if not new.mail.shared and (self._store.mail_server is None or users == [new.name]):

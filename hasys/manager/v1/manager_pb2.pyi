@@ -4587,7 +4587,7 @@ class AlertSetupResponse(_message.Message):
     """The token of the invited notifier."""
     @_builtins.property
     def contacts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The names of the contacts that get alerts about the cluster."""
+        """The email addresses, or else the names, of the contacts that get alerts about the cluster."""
 
     @_builtins.property
     def notifiers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

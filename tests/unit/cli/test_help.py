@@ -76,7 +76,8 @@ def test_other_ways_to_protect_a_service_point_to_the_recommended_one(hasys: Run
 EVERYDAY_COMMANDS = (
     "init, join, protect, unprotect, status, start, stop, restart, switchover, recover, maintenance, maintenance on, "
     "maintenance off, config show, config set, config unset, cluster patch, cluster policy set, node add, "
-    "node replace, node leave, node uninstall, data backup, data restore, manager alerts, manager install, help"
+    "node replace, node leave, node uninstall, data backup, data restore, "
+    "manager, manager alerts, manager install, help"
 )
 
 

@@ -5,6 +5,7 @@ import { rpc } from '../api/client'
 import { Notifications } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { SETTINGS_KEY } from '../pages/notifications/useSave'
+import { getNodes } from '../state/liveStore'
 import classes from './Banners.module.css'
 
 /**
@@ -20,12 +21,18 @@ export function DeliveryWarning() {
   })
   const names =
     data?.contacts.filter((contact) => contact.trouble && !contact.off).map((contact) => contact.name) ?? []
-  if (!names.length) return null
+  // The notifier of a lost node needs no warning of its own.
+  const absent = (data?.notifiers ?? [])
+    .filter(({ cluster, name, connected }) => !connected && getNodes(cluster).get(name)?.state === 'Ready')
+    .map(({ name }) => name)
+  if (!names.length && !absent.length) return null
   return (
     <p className={classes.warning} data-health="failed">
       <IconBellOff size={18} aria-hidden />
       <span>
-        {t('notifications.undelivered', { names: names.join(', ') })}{' '}
+        {names.length
+          ? t('notifications.undelivered', { names: names.join(', ') })
+          : t('notifications.notifiersAbsent', { names: absent.join(', ') })}{' '}
         <Link href="/notifications" className="link" style={{ textDecoration: 'underline' }}>
           {t('notifications.undeliveredMore')}
         </Link>
