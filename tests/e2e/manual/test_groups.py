@@ -112,7 +112,7 @@ def test_failover_policies(servers: Servers, page: Reader) -> None:
 
     page.run_through("failover.limit")
     run_inline(page, "n1# hasys config get group web -o yaml", "failovers: 3")
-    page.run_through("failover.failback")
+    page.run_through("failover.failback", answers="y")
     run_inline(page, "n1# hasys config get group web -o yaml", "failback:")
 
     page.run_through("rebootFailedNode=true")
