@@ -18,6 +18,11 @@ from tests.support.messages import english, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600), proves("A22", "C11")]
 
+BREAK_HEALTH_UNIT = r"""
+directory=/etc/systemd/system/hasys-demo-n2-health.service.d
+mkdir $directory && printf '[Service]\nExecStartPre=/bin/false\n' >$directory/broken.conf
+"""
+
 
 def config(cluster: Cluster, *arguments: str) -> str:
     output = cluster.hasys("config", *arguments, timeout=180)
@@ -63,6 +68,11 @@ def test_settings_change_without_a_restart_of_the_service_or_of_the_core(lab: La
     with pytest.raises(CommandFailed, match=pattern("node_settings.rolled_back")):
         config(cluster, "set", "n1", "watchdog.mode=required", "watchdog.device=/dev/absent")
     assert shown(cluster, "n1")["watchdog.mode"] == "off"
+    if supervisor == "systemd":
+        n2.run("sh", "-c", BREAK_HEALTH_UNIT)
+        with pytest.raises(CommandFailed, match=pattern("node_settings.not_started")):
+            config(cluster, "set", "n2", "health=true")
+        assert shown(cluster, "n2")["health"] == "false"
     config(cluster, "set", "n2", "autoRestart=false")
     file = cluster.folder / "n1" / "node.yaml"
     for text in ("", file.read_text()):  # Neither a damaged file nor a burst of requests may disturb the Active.

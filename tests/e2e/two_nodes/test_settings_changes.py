@@ -60,11 +60,15 @@ def test_takeover_follows_a_longer_and_then_a_shorter_time(env: ChangingCluster)
 
 
 @pytest.mark.parametrize("policy", ["arbiter"])
-def test_change_survives_the_death_of_the_command_and_of_the_active(env: ChangingCluster) -> None:
+@pytest.mark.parametrize("remedy", ["reboot", "recover"])
+def test_change_survives_the_death_of_the_command_and_of_the_active(env: ChangingCluster, remedy: str) -> None:
     env.cluster.machine("n1").spawn(*env.cluster.command(*LENGTHEN))
     until(lambda: env.saved_stage("n2"), 60, "the first step", every=0.01)
     env.lab.power_off("n1")
     pause(15)
+    if remedy == "recover":
+        env.cluster.machine("n2").run(*env.cluster.command("recover", "--yes"), timeout=120)
+        env.assert_nothing_lost("n2")
     env.lab.power_on("n1")
     env.wait_policy("arbiter")
     assert env.cluster.status()["cluster"]["detection"]["time"] == "20s"
