@@ -246,7 +246,7 @@ WITHOUT_CLUSTER_DATA = """
     Door/Look Door/Login Door/Enter Door/SignOn Door/Signed Own/Confirm Own/ChangePassword Own/Set Own/ListSessions
     Own/EndSession SecondFactor/Get SecondFactor/Begin SecondFactor/Enable SecondFactor/Disable
     SecondFactor/ReplaceRecoveryCodes Clusters/List Manifests/Read Manifests/Write Manifests/Translate Modules/List
-    Modules/Make Past/Kept Figures/Export Notifiers/Sync Emergency/HandBack Demo/Power Door/Logout
+    Modules/Make Past/Kept Figures/Export Notifiers/Sync Setup/Alerts Emergency/HandBack Demo/Power Door/Logout
 """
 """The RPCs that read no groups, objects or events. They are called in this order, with an empty request."""
 START = int(time.time()) - 120
