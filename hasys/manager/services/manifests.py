@@ -17,6 +17,7 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused
+from hasys.model.terms import standard_manifest
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as objects
 
@@ -89,7 +90,12 @@ def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
         for name in _SERVER_SET_FIELDS:
             unwrap(obj).metadata.ClearField(name)  # type: ignore[arg-type]
     data = [to_json(obj, status=False) for obj in cleaned]
-    return pb.Manifest(objects=cleaned, yaml="---\n".join(map(dump_yaml, data)), json=json.dumps(data))
+    return pb.Manifest(
+        objects=cleaned,
+        yaml="---\n".join(map(dump_yaml, data)),
+        json=json.dumps(data),
+        standard_yaml="---\n".join(map(dump_yaml, standard_manifest(data))),
+    )
 
 
 def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:

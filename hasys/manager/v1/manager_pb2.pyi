@@ -1405,10 +1405,13 @@ class Manifest(_message.Message):
     YAML_FIELD_NUMBER: _builtins.int
     JSON_FIELD_NUMBER: _builtins.int
     FAULTS_FIELD_NUMBER: _builtins.int
+    STANDARD_YAML_FIELD_NUMBER: _builtins.int
     yaml: _builtins.str
     """As "hasys get -o yaml" prints it."""
     json: _builtins.str
     """A list of objects."""
+    standard_yaml: _builtins.str
+    """Like `yaml`, with the standard terms that the manual uses."""
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Object]: ...
     @_builtins.property
@@ -1420,10 +1423,11 @@ class Manifest(_message.Message):
         yaml: _builtins.str = ...,
         json: _builtins.str = ...,
         faults: _abc.Iterable[Global___Misread] | None = ...,
+        standard_yaml: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["faults", b"faults", "json", b"json", "objects", b"objects", "yaml", b"yaml"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["faults", b"faults", "json", b"json", "objects", b"objects", "standard_yaml", b"standard_yaml", "yaml", b"yaml"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

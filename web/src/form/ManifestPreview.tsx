@@ -36,7 +36,7 @@ export function ManifestPreview({ items }: { items: readonly Manifest[] }) {
           {fault && describeFault(fault)}
         </p>
       ))}
-      {data?.yaml && <CodeBlock description={t('settings.manifestHint')} text={data.yaml} />}
+      {data?.yaml && <CodeBlock description={t('settings.manifestHint')} text={data.standardYaml} />}
     </Panel>
   )
 }

@@ -37,7 +37,7 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
   const [createdGroups, setCreatedGroups] = useState<string[]>([])
   const translation = useMutation({
     mutationFn: () => rpc(Manifests.method.translate, { text, nodes, group: names.name }),
-    onSuccess: (response) => setYaml(response.manifest?.yaml ?? ''),
+    onSuccess: (response) => setYaml(response.manifest?.standardYaml ?? ''),
   })
   const parsed = useQuery({
     queryKey: ['manifest', yaml],
