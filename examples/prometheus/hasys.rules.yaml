@@ -27,7 +27,7 @@ groups:
         expr: max by (job, group) (hasys_group_paused) == 1
         for: 4h
         labels: {severity: warning}
-        annotations: {summary: "Automatic failover of {{ $labels.group }} is paused; run 'hasys maintenance off {{ $labels.group }}'"}
+        annotations: {summary: "Automatic failover of {{ $labels.group }} is paused; run 'hasys maintenance off {{ $labels.group }} --failover-only'"}
       - alert: HasysInMaintenance
         expr: max by (job, group) (hasys_group_maintenance) == 1
         for: 4h

@@ -104,7 +104,7 @@ def _check_failover(group: api.GroupView, response: api.WhatIfResponse, cluster:
     elif group.paused:
         cause, fix = (
             msg("status_view.failover_paused", "automatic failover is paused"),
-            _advise(f"hasys maintenance off {group.name}"),
+            _advise(f"hasys maintenance off {group.name} --failover-only"),
         )
     elif group.failover_mode == "Manual":
         cause, fix = (

@@ -22,7 +22,11 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 
-_COMMAND_DRAIN_REASONS = ("hasys rolling", "leave", "replace")
+_OWN_REASON = "hasys maintenance on"
+"""Begins the reason of each drain and pause that a plain ``off`` may end. Unlike a field, it needs no cluster level."""
+_MAX_REASON_CHARS = 256
+_HOLD_TYPES = (pb.OperationSpec.Drain, pb.OperationSpec.Pause)
+_RELEASE_TYPES = (pb.OperationSpec.Undrain, pb.OperationSpec.Resume)
 
 
 def _complete_target(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -88,6 +92,8 @@ def start_maintenance(
         )
     if job_wait is not None and not evacuate:
         ctx.fail(msg("cli_maintenance.job_wait", "--job-wait needs --evacuate"))
+    if evacuate or failover_only:
+        reason = f"{_OWN_REASON}: {reason}"[:_MAX_REASON_CHARS] if reason else _OWN_REASON
     if evacuate:
         operations.drain_node(NODE(target), job_wait, yes, reason, timeout)
     elif failover_only:
@@ -112,6 +118,8 @@ def end_maintenance(
     monitors. After a drain, groups move back only with failback.
 
     If maintenance mode is on in addition to a drain or a pause, only the mode ends, and the command says what remains.
+
+    A drain or a pause that 'hasys maintenance on' did not begin ends only with --evacuate or --failover-only.
     """
     _refuse_both(evacuate, failover_only)
     if not (evacuate or failover_only):
@@ -122,7 +130,7 @@ def end_maintenance(
         )
         evacuate = bool(spec.node) and spec.node in _list_drained(status)
         failover_only = any(group.paused for group in status.groups if group.name == spec.group)
-        if has_mode or not (failover_only or (evacuate and not _is_drained_by_command(spec.node))):
+        if has_mode or not (evacuate or failover_only) or not _is_own_hold(spec, status):
             _set_mode(spec, timeout)
             if evacuate or failover_only:
                 warn(_describe_drain(spec.node) if evacuate else _describe_pause(spec.group))
@@ -149,15 +157,31 @@ def _list_drained(status: api.StatusResponse) -> list[str]:
     return [each.node.metadata.name for each in nodes.objects if each.node.spec.drained]
 
 
-def _is_drained_by_command(node: str) -> bool:
-    """Return whether the last drain of a node is a step of another command, which ends it at the right time."""
-    stored = [each.operation for each in run_with_client(lambda cluster: cluster.list("Operation")).objects]
-    reasons = [
-        each.spec.reason
-        for each in sorted(stored, key=lambda each: each.metadata.resource_version)
-        if each.spec.type == pb.OperationSpec.Drain and each.spec.node == node and each.spec.reason != "shutdown"
+def _is_own_hold(target: pb.OperationSpec, status: api.StatusResponse) -> bool:
+    """Return whether ``maintenance on`` made the latest request for the target's drain or pause.
+
+    Any other belongs to a script or a command that ends it at the right time, or to the failover limit.
+    """
+    stored = (each.operation for each in run_with_client(lambda cluster: cluster.list("Operation")).objects)
+    requests = [
+        each
+        for each in stored
+        if each.spec.type in (*_HOLD_TYPES, *_RELEASE_TYPES)
+        and (each.spec.group == target.group if target.group else each.spec.node == target.node)
+        # A drain lasts even if it has failed, but that of a shutdown ends by itself.
+        and (
+            each.spec.reason != "shutdown"
+            if each.spec.type == pb.OperationSpec.Drain
+            else each.status.state != "Failed"
+        )
     ]
-    return bool(reasons) and reasons[-1] in _COMMAND_DRAIN_REASONS
+    if not requests:
+        return False
+    last = max(requests, key=lambda each: int(each.metadata.uid.partition("-")[0], 16)).spec  # The order of creation.
+    has_expired = last.HasField("until") and not any(
+        group.HasField("paused_until") for group in status.groups if group.name == target.group
+    )
+    return last.type in _HOLD_TYPES and last.reason.partition(":")[0] == _OWN_REASON and not has_expired
 
 
 def _describe_drain(node: str) -> str:
