@@ -24,6 +24,7 @@ INSTALL = f"module install mariadb --group db --node n1 --node n2 --set address=
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimulatedCluster]:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setattr("hasys.cli.commands.module.parameters.detect_value", lambda *_: "")
     monkeypatch.setattr(Process, "try_monitor", AsyncMock(return_value=api.TryMonitorResponse()))
     with simulated_cluster() as cluster:
@@ -154,22 +155,41 @@ def test_restart_names_its_programs_and_needs_an_upgraded_cluster(
     assert has_message(cluster.run("restart", "db", "--yes").terminal.getvalue(), "feature.restart_in_place")
 
 
-def test_apply_asks_on_a_terminal_unless_it_is_told_not_to(
+def test_apply_on_a_terminal_can_be_cancelled_but_needs_no_answer(
     cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = stored(cluster)
     apply(cluster, "Group", "name: db", "nodes: [{name: n1}, {name: n2}]", "--dry-run")
+    assert not Path("state").exists()
     monkeypatch.setattr("hasys.cli.commands.apply.sys", Mock())  # Every stream claims to be a terminal.
-    monkeypatch.setattr("click.termui.visible_prompt_func", lambda prompt: "n")
+    assert has_message(run(cluster, "apply m.yaml"), "cli_apply.drop_delay")
+    assert stored(cluster) != before
+    (saved,) = Path("state/hasys").iterdir()
+    assert saved.stat().st_mode & 0o777 == 0o600
+    run(cluster, f"apply {saved}")
+    assert stored(cluster) == before
+    monkeypatch.setattr("hasys.util.waiting.clock.sleep", Mock(side_effect=KeyboardInterrupt))
     assert cluster.run("apply", "m.yaml").exit_status != 0
     assert stored(cluster) == before
     run(cluster, "apply m.yaml --yes")
     assert stored(cluster) != before
 
 
+def test_apply_succeeds_if_it_cannot_save_the_earlier_manifest(cluster: SimulatedCluster) -> None:
+    before = stored(cluster)
+    Path("state").touch()
+    result = json.loads(apply(cluster, "Group", "name: db", "nodes: [{name: n1}, {name: n2}]", "-o json"))
+    assert has_message(result["warnings"][1], "cli_apply.not_saved")
+    Path("previous.yaml").write_text(run(cluster, "config get Group/db --previous"))
+    run(cluster, "apply previous.yaml")
+    assert stored(cluster) == before
+
+
 def test_apply_warns_before_it_drops_the_record_of_protect(cluster: SimulatedCluster) -> None:
     policy = "Group", "name: db", "nodes: [{name: n1}, {name: n2}], failover: {mode: Manual}"
     (warning,) = json.loads(apply(cluster, *policy, "--dry-run -o json"))["warnings"]
     assert all(name in warning for name in ("displayName=Shop", "module.name=mariadb", "failover.stopTimeout="))
-    assert apply(cluster, *policy) == f"{warning}\nGroup/db configured\n"
+    saved, outcome = apply(cluster, *policy).removeprefix(f"{warning}\n").splitlines()
+    assert has_message(saved, "cli_apply.saved")
+    assert outcome == "Group/db configured"
     assert apply(cluster, *policy) == "Group/db unchanged\n"

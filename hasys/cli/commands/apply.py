@@ -6,9 +6,12 @@ import difflib
 import os
 import shlex
 import sys
+import tempfile
+import time
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import click
 
@@ -17,6 +20,7 @@ from hasys.api.schema.group_backups import with_stored_settings
 from hasys.api.schema.kinds import Ref, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.api.schema.offline_validation import check_offline
+from hasys.api.schema.render import dump_yaml, manifest_of
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import NoClusterConfigured, context_option
 from hasys.cli.interrupts import multi_step
@@ -25,9 +29,11 @@ from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
-from hasys.cli.output_translation import translate, warn
+from hasys.cli.output_translation import warn
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused, Unreached
+from hasys.util import waiting
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.manifests.dropped_settings import DroppedSettings, find_dropped_settings
@@ -37,6 +43,8 @@ from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings
 from hasys.workflows.protection.deletion_warnings import find_deletion_warnings
 from hasys.workflows.tracking import find_interrupted, track_command
 from hasys.workflows.wait import wait_until_running
+
+_DROP_DELAY_SECONDS = 5
 
 
 @click.command(cls=KubectlFlagsCommand)
@@ -64,7 +72,7 @@ from hasys.workflows.wait import wait_until_running
     is_flag=True,
     help="Change nothing if a node lacks a program or OCF agent that a group in the input runs.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before dropping settings that 'hasys protect' recorded.")
+@click.option("-y", "--yes", is_flag=True, help="Do not wait before dropping settings that 'hasys protect' recorded.")
 @click.option("--wait", is_flag=True, help="Wait until everything in the input is running.")
 @timeout_option("60s", "with --wait, and for another group to release an address or disk")
 @output_option("text", "json")
@@ -81,7 +89,8 @@ def apply(
     released it.
 
     Each object is replaced as a whole. If that drops settings that 'hasys protect' recorded, the command warns first,
-    and asks on a terminal. To change a single setting, use 'hasys config set'.
+    saves the earlier manifest, and on a terminal waits 5 seconds for Ctrl-C. To change a single setting, use
+    'hasys config set'.
 
     The recommended way to protect a service is 'hasys protect'. Write and apply a manifest for a program without a
     systemd unit, or to keep the configuration in version control.
@@ -113,10 +122,12 @@ def apply(
         raise Refused(join_texts("\n", missing))
     try:
         dropped = run_with_client(request.find_dropped_settings)
+        if dry_run:
+            dropped = replace(dropped, originals=[])
         if output == "json":
-            request = replace(request, warnings=dropped.warnings)
+            request = replace(request, warnings=[*dropped.warnings, *_save_originals(dropped)])
         else:
-            confirm_dropped_settings(dropped, may_ask=not (yes or dry_run or "-" in request.files))
+            announce_dropped_settings(dropped, may_wait=not yes)
         run_with_client(request.run_with_json_output if output == "json" else request.run_with_text_output)
     except NoClusterConfigured:
         if not dry_run or base:
@@ -129,16 +140,46 @@ def apply(
         raise Unreached(concat(error, "; ", hint)) from None
 
 
-def confirm_dropped_settings(dropped: DroppedSettings, *, may_ask: bool = True) -> None:
-    """Print the warnings. If a person is watching, raise ``Abort`` unless that person confirms."""
-    for line in dropped.warnings:
+def announce_dropped_settings(dropped: DroppedSettings, *, may_wait: bool = True) -> None:
+    """Print the warnings, save the earlier manifest, and leave a person time to cancel.
+
+    A question would block the scripts that run on a terminal, as under ``ssh -t`` or Ansible.
+    """
+    for line in (*dropped.warnings, *_save_originals(dropped)):
         warn(line)
-    if (
-        dropped.needs_confirmation
-        and may_ask
-        and all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
-    ):
-        click.confirm(translate(msg("cli_apply.confirm_drop", "Drop these settings?"), err=True), abort=True, err=True)
+    if dropped.originals and may_wait and sys.stderr.isatty():
+        warn(
+            msg(
+                "cli_apply.drop_delay",
+                "Continuing in {seconds} seconds. Press Ctrl-C to cancel.",
+                seconds=_DROP_DELAY_SECONDS,
+            )
+        )
+        waiting.clock.sleep(_DROP_DELAY_SECONDS)
+
+
+def _save_originals(dropped: DroppedSettings) -> list[str]:
+    """Write the earlier manifest to a private file, and return what to tell the user.
+
+    The event of the change is not enough, because it omits a large manifest and is discarded in time.
+    """
+    if not dropped.originals:
+        return []
+    try:
+        directory = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "hasys"
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor, path = tempfile.mkstemp(".yaml", time.strftime("before-%Y%m%d-%H%M%S-"), directory)
+        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+            file.write("---\n".join(dump_yaml(manifest_of(obj)) for obj in dropped.originals))
+    except (OSError, RuntimeError) as error:  # The second means that the user has no home directory.
+        return [msg("cli_apply.not_saved", "warning: cannot save the earlier manifest: {error}", error=error)]
+    return [
+        msg(
+            "cli_apply.saved",
+            "The earlier manifest is saved. To restore it, run: hasys apply {path}",
+            path=shell_word(path),
+        )
+    ]
 
 
 def _validate_offline(manifests: Manifests, output: str) -> None:
@@ -317,8 +358,8 @@ def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) 
     """Print the pending change of an object as a unified diff of its manifest."""
     if action not in ("created", "configured") or after is None:
         return
-    old = to_yaml(before, status=False).splitlines() if before is not None else []
-    new = to_yaml(_with_store_defaults(after, before), status=False).splitlines()
+    old = to_yaml(before, status=False, standard=True).splitlines() if before is not None else []
+    new = to_yaml(_with_store_defaults(after, before), status=False, standard=True).splitlines()
     for line in list(difflib.unified_diff(old, new, lineterm="", n=2))[2:]:
         click.secho(f"  {line}", fg={"+": "green", "-": "red"}.get(line[:1]))
 

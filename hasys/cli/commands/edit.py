@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -15,7 +16,7 @@ from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.render import dump_yaml, manifest_of
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.commands.apply import confirm_dropped_settings
+from hasys.cli.commands.apply import announce_dropped_settings
 from hasys.cli.editor import run_editor
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.cli.name_completion import group_option
@@ -54,7 +55,7 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
     if len(selection.targets) != 1 or not selection.has_names:
         raise click.UsageError(msg("cli_edit.one_object", "specify one object, as KIND NAME or KIND/NAME"))
     original, module_warning = run_with_client(lambda cluster: _fetch_editable(cluster, selection))
-    text = dump_yaml(manifest_of(original, standard=True)).encode()
+    text = dump_yaml(manifest_of(original, standard=sys.stdout.isatty())).encode()  # A script may edit with sed.
     descriptor, name = tempfile.mkstemp(prefix="hasys-edit-", suffix=".yaml")  # Private: a manifest can hold passwords.
     with os.fdopen(descriptor, "wb") as file:
         file.write(text)
@@ -73,7 +74,7 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
                 )
         else:
             manifests = _load_edited(path, original)
-            confirm_dropped_settings(find_dropped_settings(manifests.objects, {ref_of(original): original}))
+            announce_dropped_settings(find_dropped_settings(manifests.objects, {ref_of(original): original}))
             run_with_client(lambda cluster: _apply_edited(cluster, manifests, original, timeout))
             for line in (*find_warnings(manifests.objects), *filter(None, [module_warning])):
                 warn(line)

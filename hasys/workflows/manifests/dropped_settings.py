@@ -20,8 +20,8 @@ _STOP_TIMEOUT = "failover.stopTimeout"
 @dataclass(slots=True)
 class DroppedSettings:
     warnings: list[str] = field(default_factory=list)
-    needs_confirmation: bool = False
-    """False if each of the settings could also come from an earlier version of the user's own manifest."""
+    originals: list[pb.Object] = field(default_factory=list)
+    """The stored objects that lose a setting which no earlier version of the user's own manifest would have."""
 
 
 def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.Object]) -> DroppedSettings:
@@ -39,7 +39,8 @@ def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.
         # An answer can be a secret.
         names = ("module.answers" if c.key.startswith("module.answers.") else f"{c.key}={c.old}" for c in dropped)
         if dropped:
-            result.needs_confirmation |= any(change.key.startswith(_RECORDED_KEYS) for change in dropped)
+            if any(change.key.startswith(_RECORDED_KEYS) for change in dropped):
+                result.originals.append(old)
             result.warnings.append(
                 msg(
                     "apply_workflow.drops_settings",
