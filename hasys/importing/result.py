@@ -14,7 +14,6 @@ from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.api.schema.yaml_tree import scalar_type
 from hasys.model.coded_messages import concat, msg, transform_keeping_codes
 from hasys.model.errors import Refused
-from hasys.model.terms import standard_manifest
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""
@@ -125,9 +124,7 @@ class ImportResult:
 
     def render_objects(self) -> str:
         """Return the objects as YAML. They must not contain messages, because the dumper rejects a coded string."""
-        body = yaml.dump_all(
-            standard_manifest(self.objects), Dumper=_PlainDumper, sort_keys=False, default_flow_style=None, width=110
-        )
+        body = yaml.dump_all(self.objects, Dumper=_PlainDumper, sort_keys=False, default_flow_style=None, width=110)
         return body if self.objects else ""
 
 

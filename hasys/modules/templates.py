@@ -40,7 +40,6 @@ def render_manifest(module: Module, answers: Mapping[str, str], group: str, node
         for parameter in module.parameters
         if parameter.name in answers
     }
-    values |= {p.name: p.standard_value(answers[p.name]) for p in module.parameters if p.choices and p.name in answers}
     priorities = [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)]
     origin = {"name": module.name, "version": module.version, "answers": dict(answers)}
     values |= {"group": group, "nodes": priorities, "here": nodes[0], "module": origin}

@@ -82,6 +82,25 @@ def test_script_with_former_names_keeps_its_hold(cluster: SimulatedCluster, hold
     assert holds(cluster) == {hold}
 
 
+@pytest.mark.parametrize(("hold", "name", "flag"), [("drain", "n1", "--evacuate"), ("pause", "web", "--failover-only")])
+def test_unpaired_off_keeps_a_hold_that_on_has_not_set(
+    cluster: SimulatedCluster, hold: str, name: str, flag: str
+) -> None:
+    on, off = f"maintenance on {name} {flag} --reason {'x' * 256}", f"maintenance off {name}"
+    for earlier in ("status", on, f"{on}; {off}"):
+        assert f"'hasys {off} {flag}'" in run(cluster, f"{earlier}; {hold} {name}; {off}; {off}")
+        assert holds(cluster) == {hold}
+        run(cluster, f"{off} {flag}")
+        assert holds(cluster) == set()
+    run(cluster, f"{on}; {off}")
+    assert holds(cluster) == set()
+
+
+def test_off_ends_an_evacuation_after_a_shutdown(cluster: SimulatedCluster) -> None:
+    run(cluster, "maintenance on n1 --evacuate; drain n1 --reason shutdown; maintenance off n1")
+    assert holds(cluster) == set()
+
+
 def test_only_an_explicit_off_ends_the_drain_of_a_patch(cluster: SimulatedCluster) -> None:
     cluster.must_run("drain", "n1", "--reason", runner._REASON)
     run(cluster, "maintenance off n1")
@@ -181,7 +200,8 @@ def test_status_states_a_lost_node_once(cluster: SimulatedCluster, is_paused: bo
 
 def test_off_reports_that_the_node_still_holds_the_group_in_maintenance(cluster: SimulatedCluster) -> None:
     assert has_message(
-        run(cluster, "pause web; maintenance on n1; maintenance off web"), "status_view.node_maintenance"
+        run(cluster, "maintenance on web --failover-only; maintenance on n1; maintenance off web"),
+        "status_view.node_maintenance",
     )
     assert holds(cluster) == {"mode"}
 
@@ -203,3 +223,12 @@ def test_status_without_a_majority_states_that_once(cluster: SimulatedCluster) -
     text = render_to_text(Console(width=200, color_system=None), render_status(status))
     assert (text.count("cannot reach a majority"), text.count("other")) == (1, 2)
     assert has_message(text, "headline.unknown", names="db, web")
+
+
+def test_piped_tables_of_get_keep_the_names_of_the_api(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert {"COPIES", "n2:InStep"} <= set(run(cluster, "get postgresqls").split())
+    monkeypatch.setattr("tests.support.cli.simulated_cluster._Terminal.isatty", lambda self: True)
+    text = run(cluster, "get postgresqls")
+    assert all(term in text for term in ("REPLICAS", "n2:InSync"))

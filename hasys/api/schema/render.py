@@ -72,7 +72,7 @@ def manifest_of(obj: pb.Object, *, standard: bool = False) -> dict[str, Any]:
     return {"apiVersion": API_VERSION, "kind": kind.name, "metadata": present, "spec": data}
 
 
-def to_yaml(obj: pb.Object, *, status: bool = True, standard: bool = True) -> str:
+def to_yaml(obj: pb.Object, *, status: bool = True, standard: bool = False) -> str:
     """Return the object as YAML that can be applied again. Without ``standard``, it has the names of the API."""
     data = to_json(obj, status=status)
     return dump_yaml(standard_manifest(data) if standard else data)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -152,7 +153,7 @@ def _print_objects(objects: list[pb.Object], selection: Selection, output: str, 
         else:
             print_json({"apiVersion": "hasys/v1", "kind": "List", "items": [to_json(obj) for obj in objects]})
     elif output == "yaml":
-        click.echo("---\n".join(to_yaml(obj, standard=False) for obj in objects), nl=False)
+        click.echo("---\n".join(to_yaml(obj) for obj in objects), nl=False)
     elif output == "name":
         for obj in objects:
             click.echo(ref_of(obj))
@@ -201,7 +202,9 @@ def _make_row_printers(objects: list[pb.Object], output: str) -> dict[str, RowPr
 
 
 def _table_for_kind(kind: str, objects: list[Any], *, wide: bool) -> tuple[list[str], list[list[str]]]:
-    return build_table(kind, objects, wide=wide, time_formatter=make_time_formatter(exact=wide))
+    return build_table(
+        kind, objects, wide=wide, time_formatter=make_time_formatter(exact=wide), standard=sys.stdout.isatty()
+    )
 
 
 def _print_change(change: api.Change, output: str, printers: dict[str, RowPrinter]) -> None:
@@ -210,7 +213,7 @@ def _print_change(change: api.Change, output: str, printers: dict[str, RowPrinte
     if output == "json":
         print_json({**to_json(change.object), **({"deleted": True} if deleted else {})}, compact=True)
     elif output == "yaml":
-        click.echo("---\n" + ("# deleted\n" if deleted else "") + to_yaml(change.object, standard=False), nl=False)
+        click.echo("---\n" + ("# deleted\n" if deleted else "") + to_yaml(change.object), nl=False)
     elif output == "name":
         click.echo(ref_of(change.object))
     else:
@@ -232,7 +235,7 @@ async def _describe_selection(cluster: ClusterClient, selection: Selection, time
 
 
 async def _describe_object(cluster: ClusterClient, obj: pb.Object, time_formatter: TimeFormatter) -> None:
-    print_wrapped(to_yaml(_translated_copy(obj)))
+    print_wrapped(to_yaml(_translated_copy(obj), standard=True))
     ref = ref_of(obj)
     response = await cluster.list("Event", ref.name if ref.kind == "Group" else ref.group)
     events = [o.event for o in response.objects if is_event_about(o.event, ref)]

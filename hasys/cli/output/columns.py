@@ -16,17 +16,21 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import detection_of, format_duration, format_elapsed, format_time
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.terms import standard_field
+from hasys.model.terms import standard_field, standard_term
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 
 def build_table(
-    kind: str, objects: list[Any], *, wide: bool, time_formatter: TimeFormatter = format_time
+    kind: str, objects: list[Any], *, wide: bool, time_formatter: TimeFormatter = format_time, standard: bool = False
 ) -> tuple[list[str], list[list[str]]]:
-    """Return the headings and rows for objects of one kind."""
+    """Return the headings and rows for objects of one kind.
+
+    ``standard`` selects the terms for people. Otherwise the names and the positions are those that scripts know.
+    """
     now = datetime.now(UTC)
     columns = [c for c in (*COLUMNS[kind], *_AGE) if wide or not c.wide]
+    columns = list(map(_with_standard_terms, columns)) if standard else [c for c in columns if c is not _MONITOR_NODES]
 
     def format_cell(column: Column, message: Any) -> str:
         if column is _TIME:
@@ -101,6 +105,7 @@ _TIME = Column("TIME", lambda o: format_time(o.time))
 _AGE = (Column("AGE", lambda pair: format_age(pair[0].metadata.created, pair[1])),)
 
 
+_MONITOR_NODES = Column("NODES", lambda o: ",".join(o.spec.nodes), wide=True)
 COLUMNS: dict[str, tuple[Column, ...]] = {
     "Group": (
         _NAME,
@@ -119,9 +124,9 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     "Monitor": (
         _GROUP,
         _NAME,
-        Column("WATCHES", lambda o: standard_field("MonitorSpec", monitor_type(o.spec))),
+        Column("WATCHES", lambda o: monitor_type(o.spec)),
         Column("ON", lambda o: mpb.MonitorSpec.Where.Name(o.spec.on)),
-        Column("NODES", lambda o: ",".join(o.spec.nodes), wide=True),
+        _MONITOR_NODES,
         Column("INTERVAL", lambda o: format_duration(o.spec.interval) or "5s"),
         Column("ACTION", lambda o: mpb.MonitorSpec.Action.Name(o.spec.action)),
         Column("STATE", _format_monitor_states),
@@ -146,7 +151,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     "Access": (
         _NAME,
         Column(
-            "USER",
+            "PERSON",
             lambda o: (
                 o.spec.person
                 or msg(
@@ -193,3 +198,14 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("ID", lambda o: o.status.cluster_id, wide=True),
     ),
 }
+
+
+def _with_standard_terms(column: Column) -> Column:
+    def format_replicas(obj: Any) -> str:
+        return " ".join(":".join(map(standard_term, pair.split(":"))) for pair in column.format_cell(obj).split())
+
+    return {
+        "COPIES": Column("REPLICAS", format_replicas),
+        "PERSON": Column("USER", column.format_cell),
+        "WATCHES": Column("WATCHES", lambda obj: standard_field("MonitorSpec", column.format_cell(obj))),
+    }.get(column.heading, column)

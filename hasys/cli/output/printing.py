@@ -52,8 +52,9 @@ def output_option(*formats: str) -> Callable[[CommandFunction], CommandFunction]
 
 
 def styled_state(state: str, *, english: bool = False) -> Text:
-    """Return a state in its color, translated unless ``english`` is set."""
-    return Text(standard_term(state) if english else translate(state), style=_STYLES.get(state, ""))
+    """Return a state in its color, translated unless ``english`` is set. A pipe then gets the name of the API."""
+    text = (standard_term(state) if sys.stdout.isatty() else state) if english else translate(state)
+    return Text(text, style=_STYLES.get(state, ""))
 
 
 def format_role_and_site(member: MemberView | NodeView) -> str:

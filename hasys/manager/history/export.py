@@ -16,7 +16,6 @@ from hasys.manager.history.event_store import StoredEvent
 from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.translation import translate_text
 from hasys.model.coded_messages import msg
-from hasys.model.terms import standard_term
 
 MEDIA_TYPES = {
     "csv": "text/csv; charset=utf-8",
@@ -24,16 +23,16 @@ MEDIA_TYPES = {
     "json": "application/json",
 }
 _HEADERS = (
-    msg("event_export.severity", "Severity"),
+    msg("event_export.severity", "Grade"),
     msg("event_export.cluster", "Cluster"),
     msg("event_export.group", "Group"),
     msg("event_export.node", "Node"),
     msg("event_export.event", "Event"),
     msg("event_export.text", "Text"),
     msg("event_export.cause", "Cause"),
-    msg("event_export.actor", "User"),
+    msg("event_export.actor", "Who"),
 )
-"""The headers of the columns after the time."""
+"""The headers of the columns after the time. Programs read them, so they never change."""
 _SEVERITIES = {
     "Normal": msg("event_export.normal", "Normal"),
     "Warning": msg("event_export.warning", "Warning"),
@@ -92,7 +91,7 @@ def _table_rows(
         severity = translate_text(_SEVERITIES.get(event.type, event.type), language)
         message, cause = (translate_text(get_prose(event, field), language) for field in ("message", "cause"))
         yield time, (
-            severity, cluster_name(stored.cluster), event_group(event), event.node, standard_term(event.reason),
+            severity, cluster_name(stored.cluster), event_group(event), event.node, event.reason,
             message, cause, event.actor,
         )  # fmt: skip
 

@@ -32,7 +32,7 @@ kind: ReplicatedDirectory
 metadata: {{name: {group}-data, group: {group}}}
 spec:
   path: {path}
-  initialPrimary: {first}       # source of the initial sync; existing files on the other nodes are quarantined
+  firstCopy: {first}            # the initialPrimary; existing files on the other nodes are quarantined
 """
 _BOTH_MAY_WRITE = """\
   bothMayWrite: true       # both servers write while their link is down; one side's files are then quarantined

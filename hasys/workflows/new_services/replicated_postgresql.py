@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
-from hasys.model.terms import standard_term
 from hasys.util.install_hints import placeholder
 from hasys.workflows.protection.node_selection import check_server_requirements, format_nodes_with_priorities
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress
@@ -28,8 +27,8 @@ kind: PostgreSQL
 metadata: {{name: {group}-server, group: {group}}}
 spec:
   cluster: {cluster}
-  initialPrimary: {first}             # source of the initial sync to all other nodes
-  withoutStandby: {alone}       # with one replica left: Continue keeps committing, Wait blocks commits
+  firstCopy: {first}                  # initialPrimary: source of the initial sync to all other nodes
+  alone: {alone}                    # withoutStandby: GoOn keeps committing, Wait blocks commits
   clients: [{networks}]   # allowed with TLS and a password; add others to pg_hba.conf
   sharedConfig: true             # the standbys follow the primary's configuration files
 ---
@@ -54,7 +53,7 @@ spec: {{address: {address}}}
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {{name: {group}-read-copy, group: {group}-read}}
-spec: {{replica: {{group: {group}, database: {group}-server, maxLag: 10s}}, on: All, action: Prefer, interval: 1s}}
+spec: {{copy: {{group: {group}, database: {group}-server, maxLag: 10s}}, on: All, action: Prefer, interval: 1s}}
 """
 
 
@@ -110,7 +109,7 @@ def render_manifest(
         host=virtual_ip.ip,
         address=virtual_ip,
         networks=", ".join(str(address.network) for address in (virtual_ip, *addresses.site_addresses.values())),
-        alone=standard_term(alone),
+        alone=alone,
         only=addresses.render_nodes_field(nodes),
     )
     if read_ip is not None:

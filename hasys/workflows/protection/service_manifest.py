@@ -191,7 +191,7 @@ def _storage(profile: ServiceProfile, group: str, source: str, both_may_write: b
         for number, path in enumerate(paths, 1):
             spec: dict[str, Any] = {
                 "path": path,
-                "initialPrimary": source,
+                "firstCopy": source,
                 **({"bothMayWrite": True} if both_may_write else {}),
             }
             if excluded := [name.removeprefix(f"{path}/") for name in profile.excluded if name.startswith(f"{path}/")]:

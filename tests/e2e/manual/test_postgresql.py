@@ -87,7 +87,7 @@ def test_postgresql(servers: Servers, pages: Reader, method: str) -> None:
         result = servers.type("n1", install_module)
         assert result.status == 0, result.output
     else:
-        n1.run("grep 'initialPrimary: n1' db.yaml")
+        n1.run("grep 'firstCopy: n1' db.yaml")
         pages.run_through("hasys apply")
     assert _orders(servers) == ["keyboard", "monitor", "mouse"]
     servers.wait_redundant("db")

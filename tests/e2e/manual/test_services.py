@@ -140,7 +140,7 @@ def test_directories(servers: Servers, pages: Reader) -> None:
     assert _orders(servers, address) == ["keyboard", "mouse"]
     servers.wait_redundant("data")
     servers["n2"].run("test -f /var/lib/mysql/shop/orders.ibd && ! touch /var/lib/mysql/file")
-    servers["n1"].run("sed -i '/initialPrimary/a\\  writeMode: WriteBack' data.yaml")
+    servers["n1"].run("sed -i '/firstCopy/a\\  writeMode: WriteBack' data.yaml")
     run_inline(servers, "n1", "hasys apply -f data.yaml && hasys switchover data --to n2")
     servers.wait_redundant("data")
     run_inline(servers, "n1", "hasys switchover data --to n1")

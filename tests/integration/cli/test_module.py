@@ -98,7 +98,7 @@ def test_install_can_write_manifest_instead_of_applying(hasys: Run, cluster: Fak
     assert hasys(*INSTALL_MARIADB, "--group", "db", "--out", file).exit_code == 0
     assert "metadata: {name: db-server, group: db}" in file.read_text()
     assert cluster.applied == []
-    assert "initialPrimary: n2 " in file.read_text()  # The node where the command ran.
+    assert "firstCopy: n2 " in file.read_text()  # The node where the command ran.
 
 
 def test_missing_parameters_are_listed_with_descriptions(hasys: Run) -> None:

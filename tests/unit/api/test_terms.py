@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ from hasys.api.schema.manifest import InvalidManifest, load
 from hasys.api.schema.render import to_json, to_yaml
 from hasys.cli.commands.module.parameters import parse_set_arguments
 from hasys.cli.output.printing import styled_state
+from hasys.manager.history.event_store import StoredEvent
+from hasys.manager.history.export import export_events
 from hasys.manager.history.search_query_parser import parse_query
 from hasys.manager.notifications.manager_event_reasons import SEVERITIES
 from hasys.model import terms
@@ -47,8 +50,8 @@ def test_both_spellings_are_the_same_object(kind: str, former: str, standard: st
     obj = parse(kind, standard)
     assert obj == parse(kind, former)
     assert contains(to_json(obj)["spec"], yaml.safe_load(f"{{{former}}}"))
-    assert contains(yaml.safe_load(to_yaml(obj))["spec"], yaml.safe_load(f"{{{standard}}}"))
-    assert yaml.safe_load(to_yaml(obj, standard=False)) == to_json(obj)
+    assert contains(yaml.safe_load(to_yaml(obj, standard=True))["spec"], yaml.safe_load(f"{{{standard}}}"))
+    assert yaml.safe_load(to_yaml(obj)) == to_json(obj)
 
 
 @pytest.mark.parametrize("name", ["firstCopy", "initialPrimary"])
@@ -65,7 +68,7 @@ def test_field_with_both_names_is_refused() -> None:
 
 def test_keys_and_values_of_the_user_stay_as_they_are() -> None:
     obj = parse("Application", "run: {command: [/bin/echo, Silent], env: {alone: GoOn, state: Writing}}")
-    assert to_yaml(obj) == to_yaml(obj, standard=False)
+    assert to_yaml(obj) == to_yaml(obj, standard=True)
 
 
 @pytest.mark.parametrize(("reason", "term"), terms.REASONS.items())
@@ -89,3 +92,11 @@ def test_glossary_lists_every_term() -> None:
     }
     for name, term in (fields | terms.VALUES | terms.REASONS | terms.SEARCH_KEYS).items():
         assert f"| `{term}` | `{name}` |" in page
+
+
+def test_export_keeps_the_headers_and_reasons_that_programs_read() -> None:
+    data = export_events(
+        "csv", [StoredEvent(1, "a", pb.Event(type="Normal", reason="OathSworn"), None)], str, UTC, "en"
+    )
+    header, row = (line.split(",") for line in data.decode("utf-8-sig").splitlines())
+    assert (header[1], header[-1], row[5]) == ("Grade", "Who", "OathSworn")

@@ -11,7 +11,6 @@ from hasys.api.schema.postgresql_replication import check_replication, complete_
 from hasys.api.schema.postgresql_stanzas import complete_read_only
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.terms import standard_term
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -90,9 +89,7 @@ def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
 
 
 def _format_replicas(database: pb.PostgreSQL) -> str:
-    return " ".join(
-        f"{node}:{standard_term(replica.state)}" for node, replica in sorted(database.status.copies.items())
-    )
+    return " ".join(f"{node}:{replica.state}" for node, replica in sorted(database.status.copies.items()))
 
 
 KIND = ResourceKind[pb.PostgreSQL](
@@ -119,6 +116,6 @@ KIND = ResourceKind[pb.PostgreSQL](
     editable=("alone", "restart"),
     restart_role=lambda resource: RestartRole.PROGRAM,
     columns=(Column("CLUSTER", lambda database: database.spec.cluster),),
-    status_columns=(Column("REPLICAS", _format_replicas),),
+    status_columns=(Column("COPIES", _format_replicas),),
     needs_software=True,
 )

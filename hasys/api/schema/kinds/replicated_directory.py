@@ -11,7 +11,6 @@ from hasys.api.schema.string_formats import is_system_path
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import is_pattern
-from hasys.model.terms import standard_term
 from hasys.model.weekly_hours import WeeklyHours
 from hasys.v1 import objects_pb2 as pb
 
@@ -51,7 +50,7 @@ def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int
 
 
 def _format_replicas(directory: pb.ReplicatedDirectory) -> str:
-    return " ".join(f"{node}:{standard_term(state)}" for node, state in _replica_states(directory.status))
+    return " ".join(f"{node}:{state}" for node, state in _replica_states(directory.status))
 
 
 def _replica_states(status: pb.ResourceStatus) -> Iterator[tuple[str, str]]:
@@ -91,5 +90,5 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
         Column("PATH", lambda directory: directory.spec.path),
         Column("MODE", lambda directory: pb.ReplicatedDirectorySpec.WriteMode.Name(directory.spec.write_mode)),
     ),
-    status_columns=(Column("REPLICAS", _format_replicas),),
+    status_columns=(Column("COPIES", _format_replicas),),
 )

@@ -12,7 +12,7 @@ when: {tpm-folder: "*"}
 apiVersion: hasys/v1
 kind: ReplicatedDirectory
 metadata: {name: <group>-tpm, group: <group>}
-spec: {path: <tpm-folder>, initialPrimary: <here>}
+spec: {path: <tpm-folder>, firstCopy: <here>}
 ---
 when: {move: "live,save"}
 apiVersion: hasys/v1

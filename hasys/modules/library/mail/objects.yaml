@@ -16,13 +16,13 @@ metadata: {name: <group>-queue, group: <group>}
 spec:
   path: <queue>
   exclude: [dev, etc, lib, pid, private, public, usr]      # Sockets and programs that are local to each server.
-  initialPrimary: <here>
+  firstCopy: <here>
 ---
 when: {config: replicated}
 apiVersion: hasys/v1
 kind: ReplicatedDirectory
 metadata: {name: <group>-dovecot-config, group: <group>}
-spec: {path: <dovecot-config-folder>, exclude: <config-exclude>, initialPrimary: <here>}
+spec: {path: <dovecot-config-folder>, exclude: <config-exclude>, firstCopy: <here>}
 ---
 apiVersion: hasys/v1
 kind: SystemdUnit

@@ -9,8 +9,8 @@ kind: PostgreSQL
 metadata: {name: <group>-server, group: <group>}
 spec:
   cluster: <cluster>
-  initialPrimary: <here>             # This node's data is copied to every other node.
-  withoutStandby: <alone>
+  firstCopy: <here>                  # initialPrimary: This node's data is copied to every other node.
+  alone: <alone>
   clients: [<clients>]               # Allowed with TLS and a password. Add others to pg_hba.conf.
   sharedConfig: true                 # The standbys follow the primary's configuration files.
 ---

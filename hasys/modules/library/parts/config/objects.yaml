@@ -5,4 +5,4 @@ metadata: {name: <group>-config, group: <group>}
 spec:
   path: <config-folder>
   exclude: <config-exclude>
-  initialPrimary: <here>       # Edit the configuration on the Active. It is read-only on the other nodes.
+  firstCopy: <here>            # Edit the configuration on the Active. It is read-only on the other nodes.

@@ -5,7 +5,7 @@ metadata: {name: <group>-data, group: <group>}
 spec:
   path: <folder>
   writeMode: <write-mode>
-  initialPrimary: <here>       # This node's files are used. Existing files on the other nodes are set aside.
+  firstCopy: <here>            # initialPrimary: This node's files are used. Existing files on the other nodes are set aside.
 ---
 when: {data: volume}
 apiVersion: hasys/v1
