@@ -153,6 +153,8 @@ def _set_nodes(spec: pb.GroupSpec, names: list[str]) -> None:
 def _to_yaml_value(field: FieldInfo, text: str) -> str:
     """Accept the spellings that are natural on a command line."""
     if field.repeated and not text.startswith(("[", "{")):
+        if field.descriptor.type == field.descriptor.TYPE_UINT32:  # Quoted numbers would be text.
+            return f"[{', '.join(text.replace(',', ' ').split())}]"
         return suggest_yaml_list(text, "command" if field.name in _COMMAND_FIELDS else "")
     if (enum := field.descriptor.enum_type) is not None:
         return next((n for n in enum.values_by_name if text.lower() in (n.lower(), standard_term(n).lower())), text)
