@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, MutableSequence
-from ipaddress import ip_interface
+from contextlib import suppress
+from ipaddress import ip_address, ip_interface
 
 from google.protobuf.message import Message
 
@@ -72,12 +73,20 @@ def replace_mentions(
     """Replace an address in the selected specs, except in virtual IPs and in the application's own files."""
     before, after = ip_interface(old), ip_interface(new)
     start, end = (r"(?<![\d.])", r"(?!\w|\.\w)") if before.version == 4 else (r"(?<![\w:])", r"(?![\w:])")
-    pattern = re.compile(rf"{start}{re.escape(str(before.ip))}(/{before.network.prefixlen})?{end}", re.IGNORECASE)
+    # An IPv6 address has many spellings, so each candidate is parsed.
+    host = re.escape(str(before.ip)) if before.version == 4 else "[0-9a-f:]{2,39}"
+    pattern = re.compile(rf"{start}({host})(/{before.network.prefixlen})?{end}", re.IGNORECASE)
+
+    def replace_match(match: re.Match[str]) -> str:
+        with suppress(ValueError):
+            if ip_address(match[1]) == before.ip:
+                return str(after if match[2] else after.ip)
+        return match[0]
 
     def replace(text: str) -> str:
         if text == str(int(before.ip)):  # 'hasys protect' numbers the routing table of UDP replies in this way.
             return str(int(after.ip))
-        return pattern.sub(lambda match: str(after if match[1] else after.ip), text)
+        return pattern.sub(replace_match, text)
 
     result = {key: copy_object(obj) for key, obj in objects.items()}
     for obj in result.values():
