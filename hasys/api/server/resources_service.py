@@ -249,9 +249,19 @@ class ResourcesService:
             response.results.add(key=ref.key(), action="created" if created else "configured")
         return response
 
+    def _check_level(self, objects: Sequence[pb.Object]) -> list[Fault]:
+        return [
+            Fault(ref_of(obj), "kind", cluster_level.upgrade_required_message(feature, required_level))
+            for obj in objects
+            for feature, required_level in (_required_cluster_level(obj),)
+            if required_level > self._machine.cluster_level
+        ]
+
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
-        faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
+        # Nobody should be advised to stop a farm for a setting that would then be refused.
+        faults = self._check_level([obj for obj in request.objects if obj.group.spec.farm.sticky_ports])
+        faults = faults or check_objects(request.objects, self._machine, removed=frozenset(pruned))
         faults = faults or [fault for ref in pruned for fault in check_no_restore(ref, self._machine)]
         faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
         faults = faults or [
@@ -265,12 +275,7 @@ class ResourcesService:
             )
         faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
-        faults = faults or [
-            Fault(ref_of(obj), "kind", cluster_level.upgrade_required_message(feature, required_level))
-            for obj in request.objects
-            for feature, required_level in (_required_cluster_level(obj),)
-            if required_level > self._machine.cluster_level
-        ]
+        faults = faults or self._check_level(request.objects)
         waiting = {} if faults or request.dry_run else find_blocking_resources(request.objects, self._machine, pruned)
         if waiting and not request.in_steps:
             faults = [
