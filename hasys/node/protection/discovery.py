@@ -184,9 +184,9 @@ def _describe_left(unit: str, link: Link) -> str:
     )
 
 
-def _describe_unlinked(graph: ServiceGraph, known: Collection[str]) -> Iterator[str]:
-    """Yield a warning about the servers that can have only local clients, none of which was found."""
-    names = [
+def find_unlinked_servers(graph: ServiceGraph, known: Collection[str]) -> list[str]:
+    """Return the servers outside ``known`` that can have only local clients, none of which was found."""
+    return [
         unit
         for unit, service in graph.services.items()
         if unit not in known
@@ -196,7 +196,10 @@ def _describe_unlinked(graph: ServiceGraph, known: Collection[str]) -> Iterator[
         and not is_mail_transfer_agent(unit)
         and not graph.links_of([unit])
     ]
-    if names:
+
+
+def _describe_unlinked(graph: ServiceGraph, known: Collection[str]) -> Iterator[str]:
+    if names := find_unlinked_servers(graph, known):
         yield msg(
             "protect.unlinked_servers",
             "no client of these local services was found, so name them too if the application uses them: {names}",

@@ -39,12 +39,29 @@ def choose_application(skipped: Sequence[str], *, may_ask: bool) -> discovery.Ap
     applications = list_applications(skipped)
     if len(applications) == 1:
         return applications[0]
+    if not applications:
+        _refuse_local_servers(skipped)
     proposal.print_applications(applications)
     if not (applications and may_ask and proposal.can_prompt()):
         raise click.UsageError(msg("protect.unit_required", "name the service; 'hasys protect --list' lists them"))
     question = translate(msg("protect.application_prompt", "Number of the application to protect"))
     number: int = click.prompt(question, type=click.IntRange(1, len(applications)))
     return applications[number - 1]
+
+
+def _refuse_local_servers(skipped: Sequence[str]) -> None:
+    """Explain why a server such as a newly installed database, which listens on loopback, is not proposed."""
+    known = {*find_skipped_units(skipped), *run_with_client(workflow.read_claims).units}
+    if names := discovery.find_unlinked_servers(_survey_machine().graph, known):
+        raise click.UsageError(
+            msg(
+                "protect.only_local_servers",
+                "found no application that is open to the network. These services accept only local clients: {names}. "
+                "To protect one, name it, as in '{command}'",
+                names=", ".join(names),
+                command=shlex.join(["hasys", "protect", names[0]]),
+            )
+        )
 
 
 def find_skipped_units(skipped: Sequence[str]) -> set[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import click
 import pytest
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
@@ -218,3 +219,18 @@ def test_link_to_another_group_is_a_warning_with_the_merge_command(monkeypatch: 
     monkeypatch.setattr(selection, "_survey_machine", lambda: None)
     assert selection.find_units(["nginx"], "web", (), claims, report, force=False).protected == claims.units
     assert has_message(report.warnings[0], "protect.linked_to_group", command="hasys protect --group db --merge web")
+
+
+@pytest.mark.parametrize(
+    ("protected", "code"), [({}, "protect.only_local_servers"), ({"mariadbd": "db"}, "protect.unit_required")]
+)
+def test_server_on_loopback_is_named_if_there_is_no_application(
+    monkeypatch: pytest.MonkeyPatch, protected: dict[str, str], code: str
+) -> None:
+    survey = Survey({}, graph(MARIADB, service("postfix", local=25), service("cron")), ())
+    monkeypatch.setattr(selection, "_survey_machine", lambda: survey)
+    monkeypatch.setattr(selection, "run_with_client", lambda _: Claims(protected, {}, cluster_level.APPLICATIONS))
+    with pytest.raises(click.UsageError) as error:
+        selection.choose_application((), may_ask=True)
+    assert has_message(error.value.message, code)
+    assert ("hasys protect mariadbd" in error.value.message) == (not protected)
