@@ -16,9 +16,10 @@ if TYPE_CHECKING:
 _SELF_ADJUSTING_PORTS = {("udp", "123"), ("udp", "137"), ("udp", "138")}
 """NTP and NetBIOS servers bind each address that they discover."""
 _SEARCH_FILES = """\
-{ timeout 15 find "$@" -xdev -maxdepth 6 -type f -size -256k ! -name '*.log' -exec grep -IilwFs -e "$0" {} + 2>/dev/null
+{ timeout 15 find "$@" -xdev -maxdepth 6 -path '*/etc/hasys/*/*/data' -prune -o -name .hasys -prune -o \
+    -type f -size -256k ! -name '*.log' -exec grep -IilwFs -e "$0" {} + 2>/dev/null
   [ $? != 124 ] || echo ...; } | awk '!seen[$0]++ { if (++n > 20) { print "..."; exit } print }'"""
-"""Prints the small text files that contain an address, and an ellipsis if there may be more."""
+"""Prints the small text files that contain an address, except hasys's state, and an ellipsis if there may be more."""
 
 
 async def find_files(cluster: Client, node: str, address: str, directories: Sequence[str]) -> list[str]:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import subprocess
+from pathlib import Path
+
 import pytest
 
 from hasys.api.schema.kinds import ref_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings.address_edits import replace_mentions
-from hasys.workflows.group_settings.address_usage import parse_bound_programs
+from hasys.workflows.group_settings.address_usage import _SEARCH_FILES, parse_bound_programs
 
 SOCKETS = """\
 tcp LISTEN 0 80 192.0.2.1:3306 0.0.0.0:* users:(("mariadbd",pid=7,fd=20))
@@ -40,3 +43,12 @@ def test_only_whole_addresses_are_replaced(old: str, new: str, before: str, afte
     obj = pb.Object(application={"spec": {"run": {"command": before.split()}}})
     (result,) = replace_mentions({ref_of(obj): obj}, old, new).values()
     assert result.application.spec.run.command == after.split()
+
+
+def test_search_for_the_address_skips_the_state_of_hasys(tmp_path: Path) -> None:
+    settings = ["etc/hasys/start.sh", "srv/data/app.conf"]
+    for name in (*settings, "etc/hasys/shop/n1/data/gated", "srv/data/.hasys/quarantine/app.conf"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("192.0.2.125\n")
+    output = subprocess.check_output(["sh", "-c", _SEARCH_FILES, "192.0.2.125", tmp_path], text=True)
+    assert sorted(output.splitlines()) == [str(tmp_path / name) for name in settings]
