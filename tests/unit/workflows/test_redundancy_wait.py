@@ -4,9 +4,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from hasys.cli.commands.protect import flow
+from hasys.model.coded_messages import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.protect import wait_for_redundancy
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
@@ -66,3 +69,19 @@ async def test_links_to_a_followed_group_need_no_report(
     cluster.list.side_effect = lambda kind: AsyncMock(objects=objects[kind])
     cluster.status.return_value.groups = [api.GroupView(redundant=True)]
     assert (await wait_for_redundancy(cluster, "shop") == "") == is_redundant
+
+
+@pytest.mark.parametrize(
+    ("detail", "code"),
+    [
+        ("", "protect.manual_failover"),
+        (msg("placement.voters_unreachable", "{names} unreachable", names="w"), "protect.not_redundant_yet"),
+    ],
+)
+def test_verdict_does_not_promise_redundancy_that_the_voters_cannot_give(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], detail: str, code: str
+) -> None:
+    reason = msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1")
+    monkeypatch.setattr(flow, "run_with_client", lambda _: concat(reason, detail))
+    flow.report_redundancy("shop")
+    assert has_message(capsys.readouterr().out, code)
