@@ -15,6 +15,7 @@ from hasys.api.client.caller_certificate_identity import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.api.schema.unfinished_commands import GROUP_CHANGE, REPLACEMENT
+from hasys.cli.commands import maintenance
 from hasys.cli.lazy_group import _exit
 from hasys.comparison.job_inventory import group_of_placeholder
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
@@ -155,6 +156,7 @@ def test_stored_names_of_unfinished_commands_are_still_recognized() -> None:
     assert GROUP_CHANGE == "hasys protect --group"
     assert REPLACEMENT == "hasys member replace"
     assert rolling_runner._REASON == "hasys rolling"
+    assert maintenance._OWN_REASON == "hasys maintenance on"
     assert proof._REASON == "proof of protection"
     assert restore._REASON == "hasys postgresql restore"
     assert upgrade._ROLLBACK_COMMAND == "hasys postgresql upgrade --rollback"
