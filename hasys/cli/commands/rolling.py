@@ -185,7 +185,9 @@ def _execute(file: PlanFile, plan: RollingPlan, timeout: float) -> None:
             concat(error, "; ", _advice(file.load() or plan))
         ) from None
     except KeyboardInterrupt:
-        warn(_advice(file.load() or plan))
+        saved = file.load() or plan
+        if not saved.resumes_at_boot:  # The shutdown ends this process, and the run needs no help.
+            warn(_advice(saved))
         raise
     echo(msg("cli_rolling.finished", "all members are done"))
 
