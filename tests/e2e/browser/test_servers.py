@@ -174,6 +174,24 @@ def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Sit
     site.wait_serving()
 
 
+@proves("A17")
+@pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
+def test_detection_time_of_two_nodes_with_takeovers_is_changed_in_the_form(site: Site, tab: Page) -> None:
+    site.hasys("config", "set", "ReplicatedDirectory/data", "bothMayWrite=true")
+    site.hasys("cluster", "policy", "set", "alone-allowed", "--yes")
+    open_nodes(tab, "en", "n1")
+    click(tab, "en", "settings.tab_nodes")
+    tab.get_by_role("tab", name="Failure detection").click()
+    tab.get_by_role("switch", name="Set the detection time yourself").check()
+    tab.get_by_role("textbox", name="Interval").first.fill("2s")
+    tab.get_by_role("textbox", name="Missed heartbeats").fill("10")
+    click(tab, "en", "review.open")
+    tab.get_by_role("button", name="Save", exact=True).click()
+    wait_for(tab, "en", tab.get_by_text("0 unsaved changes"), ADMINISTRATOR, seconds=30)
+    until(lambda: "detection 20s (2s x 10)" in " ".join(site.hasys("status").split()), 60, "the new time", every=1)
+    site.wait_serving()
+
+
 def _remove(tab: Page, node: str) -> None:
     open_nodes(tab, "en", node)
     click(tab, "en", "servers.remove")
