@@ -198,6 +198,18 @@ def _group_condition_with_quorum(
     return None
 
 
+def _find_silent_members(cluster: WatchedCluster) -> list[str]:
+    """Return the members that do not respond. With a long detection time, the alert precedes their state Lost."""
+    responses = cluster.outages.recent_responses()
+    are_responders_known = bool(responses) and "" not in responses
+    return [
+        node.name
+        for node in cluster.state.nodes()
+        if node.state == NodeState.LOST
+        or (are_responders_known and node.role == "Voter" and node.name not in responses)
+    ]
+
+
 def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | None:
     outages = cluster.outages
     down = [name for name, group in outages.groups.items() if group.state is GroupState.DOWN and not group.stopped]
@@ -227,7 +239,7 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
         )
     moved = list(filter(outages.has_failed_over, outages.groups))
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP and name not in moved]
-    lost = [node.name for node in cluster.state.nodes() if node.state == NodeState.LOST]
+    lost = _find_silent_members(cluster)
     parts = (  # The server comes first, because an SMS is cut after 90 bytes.
         (lost, msg("alert.members_lost", "no response from {names}", names=_format_names(lost))),
         (down, msg("alert.groups_down", "groups down: {names}", names=_format_names(down))),

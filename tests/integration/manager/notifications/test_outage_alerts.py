@@ -179,3 +179,11 @@ async def test_critical_alert_skips_backoff_of_earlier_message(harness: Notifica
     harness.send_error = ""
     await _lose_majority(harness)
     assert [subject[:42] for subject in harness.take_subjects()] == [LOST[:42]]
+
+
+async def test_silent_server_is_named_before_its_peer_declares_it_lost(harness: NotificationHarness) -> None:
+    status = harness.clusters[0].status = without_majority("n2")
+    for node in status.nodes[:2]:
+        node.role, node.state = "Voter", "NotReady"
+    await harness.advance(10)
+    assert harness.take_subjects() == [LOST]
