@@ -43,7 +43,6 @@ from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
-from hasys.reconciler.groups.role_follower import RoleFollower
 from hasys.reconciler.groups.supervision import SupervisionTracker
 from hasys.reconciler.guard.hang_watch import kill_hung_guard
 from hasys.reconciler.guard.service_reporter import ServiceReporter
@@ -98,7 +97,7 @@ async def _main(config: NodeConfig) -> None:
     async with Client(from_node_config(config), lasting=True) as client, anyio.create_task_group() as tasks:
         agent = Agent(config, StoreClient(client, config.name), base_cgroup, tasks)
         reloading.listen(config, "agent", agent.adopt_settings)
-        tasks.start_soon(_stop_on_signal, tasks, stop_requested, agent.roles)
+        tasks.start_soon(_stop_on_signal, tasks, stop_requested, agent)
         if "WATCHDOG_PID" in os.environ:  # systemd replaces the hung processes of this node.
             tasks.start_soon(kill_hung_guard, RoleLock(config.run_dir, "guard"), agent.guard.count_pings)
         tasks.start_soon(Notifier.from_environment().run_watchdog_pings, anyio.sleep)  # The common start can be slow.
@@ -379,11 +378,12 @@ class Agent(Components):
         return {child.path.name for child in Cgroup(self.cgroup.path / GROUPS_DIR).children()}
 
 
-async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event, roles: RoleFollower) -> None:
+async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event, agent: Agent) -> None:
     with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
             log.info("%s: stopping; resources keep running and the next agent adopts them", number.name)
             stop_requested.set()
-            await roles.demote_before_exit()
+            await agent.roles.demote_before_exit()
+            await agent.replicas.before_agent_exit()
             tasks.cancel_scope.cancel()
             return

@@ -57,6 +57,9 @@ class ReplicaManager:
     def on_policy_change(self) -> None:
         """Follow a change of the cluster's two-node policy."""
 
+    async def before_agent_exit(self) -> None:
+        """Prepare the replicas for the time without an agent."""
+
 
 class CompositeReplicaManager(ReplicaManager):
     """Forwards each call to the managers of the kinds that this node has loaded."""
@@ -95,3 +98,7 @@ class CompositeReplicaManager(ReplicaManager):
     def on_policy_change(self) -> None:
         for manager in self.managers:
             manager.on_policy_change()
+
+    async def before_agent_exit(self) -> None:
+        for manager in self.managers:
+            await manager.before_agent_exit()

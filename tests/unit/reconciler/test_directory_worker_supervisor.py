@@ -1,8 +1,9 @@
 """Tests for the agent's supervision of the replicated directory worker."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, MagicMock
 
 import anyio
 import pytest
@@ -14,6 +15,7 @@ from hasys.directories.worker.process import Worker
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import find_departing_nodes, to_replica_status
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
@@ -296,3 +298,28 @@ async def test_spinning_primary_is_killed(monkeypatch, supervisor, role, cores, 
     async with anyio.create_task_group() as supervisor._context.tasks:
         await supervisor._kill_worker_when_stuck(anyio.move_on_after(30))
     assert bool(killed) == is_killed
+
+
+@pytest.mark.parametrize(
+    ("is_shutdown", "epoch", "role", "stops"),
+    [
+        (True, 0, Role.RECEIVING, True),
+        (False, 0, Role.RECEIVING, False),
+        (True, 1, Role.RECEIVING, False),
+        (True, 0, Role.WRITING, False),
+    ],
+)
+async def test_secondary_exits_before_a_shutdown_unmounts_its_view(
+    monkeypatch, supervisor, is_shutdown, epoch, role, stops
+):
+    worker = MagicMock(send=AsyncMock())
+    worker.messages.side_effect = WorkerGone("exited")
+    monkeypatch.setattr(f"{WorkerSupervisor.__module__}.connect", lambda *_: nullcontext(worker))
+    monkeypatch.setattr("anyio.to_thread.run_sync", AsyncMock(side_effect=lambda function, **_: function()))
+    monkeypatch.setattr("hasys.util.systemd.is_shutting_down", lambda: is_shutdown)
+    supervisor._epoch, supervisor.state = epoch, control_protocol.State(role)
+    manager = DirectoryReplicaManager(supervisor._context, lambda: None)
+    manager._workers["shop"] = supervisor
+    await manager.before_agent_exit()
+    assert [call.args for call in worker.send.await_args_list] == [(control_protocol.Stop(),)] * stops
+    assert supervisor._is_held_stopped == stops

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 
 import anyio
 from anyio import to_thread
@@ -25,12 +25,15 @@ from hasys.reconciler.replicas.sites import find_async_nodes
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
+from hasys.util import systemd
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
 REBUILD_POLL_SECONDS = 0.2
 """The interval between checks whether the resync has ended."""
+EXIT_TIMEOUT_SECONDS = 4.0
+"""How long an exiting agent waits for the workers. systemd gives the agent 10 s."""
 
 
 class DirectoryReplicaManager(ReplicaManager):
@@ -99,6 +102,18 @@ class DirectoryReplicaManager(ReplicaManager):
     def on_policy_change(self) -> None:
         for worker in self._workers.values():
             worker.on_policy_change()
+
+    async def before_agent_exit(self) -> None:
+        """Stop the secondary workers if the machine is shutting down.
+
+        systemd is about to unmount their read-only views. A worker that sees this demands a full comparison, which
+        quarantines every file that the primary changes in the meantime.
+        """
+        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS), suppress(OSError):
+            if self._workers and await to_thread.run_sync(systemd.is_shutting_down, abandon_on_cancel=True):
+                async with anyio.create_task_group() as tasks:
+                    for worker in self._workers.values():
+                        tasks.start_soon(worker.stop_secondary)
 
     def is_known_to_store(self, group: str) -> bool:
         """Return whether the store has every change that this node has made to the group's in-sync set."""

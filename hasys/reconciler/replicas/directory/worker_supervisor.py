@@ -372,6 +372,18 @@ class WorkerSupervisor:
         finally:
             self._is_held_stopped = False
 
+    async def stop_secondary(self) -> None:
+        """Let the worker exit if it is a secondary, and start no other. Its read-only views stay."""
+        if self._epoch or self.state is None or self.state.role != Role.RECEIVING:
+            return
+        self._is_held_stopped = True
+        await self.suspend_supervision()
+        with suppress(WorkerGone):
+            async with connect(self._context.local.run_dir, self.group) as connection:
+                await connection.send(control_protocol.Stop())
+                async for _ in connection.messages():
+                    pass
+
     async def remove(self) -> None:
         """Stop the worker because this node no longer keeps a replica. The files remain."""
         state = self.state
