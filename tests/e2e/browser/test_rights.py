@@ -140,6 +140,7 @@ def test_viewer_of_one_group_receives_nothing_of_another_group(log_in_as: LogInA
         requests.clear()
         visit(viewer, path)
         expect(viewer.get_by_role("heading", level=1)).to_be_visible()
+        expect(viewer.get_by_role("img", name="Loading")).to_have_count(0)  # A view loads after its heading.
         viewer.wait_for_function("!document.querySelector('main').innerText.includes('Loading')")
         assert not hidden.search(viewer.get_by_role("main").inner_text()), path
         for request in [request for request in requests if "/api/" in request.url]:
