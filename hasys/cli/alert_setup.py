@@ -36,6 +36,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT, format_endpoint
 from hasys.node.certificates.pki import CertificateAuthority
+from hasys.node.installation.manager_systemd_units import NOTIFIER_DIR
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util import envelopes, systemd
 from hasys.workflows.manager_enrollment import NOTIFIER_PREFIX, notifier_name
@@ -75,7 +76,8 @@ class AlertSetup:
         self._ensure_manager(authority)
         if contact is not None:
             contact.page = self._url
-        contacts = self._call(pb.AlertSetupRequest(contact=contact)).contacts
+        response = self._call(pb.AlertSetupRequest(contact=contact))
+        contacts = response.contacts
         failures = self._test_manager() if contacts and (contact is None or contact.mail.shared) else []
         for node in nodes:
             try:
@@ -90,6 +92,8 @@ class AlertSetup:
             raise Refused(concat(summary, *failures))
         if contacts:
             print_message(msg("alert_setup.done", "Alerts go to: {names}", names=", ".join(contacts)))
+            if self._local.name not in response.notifiers:
+                _warn_about_former_notifier()
         else:
             warn(
                 msg(
@@ -138,7 +142,8 @@ class AlertSetup:
                 msg(
                     "alert_setup.other_manager",
                     "this cluster already has the web manager {name}; run this command on its server, or if that is "
-                    "gone, first run 'hasys manager revoke {name}'",
+                    "gone, first run 'hasys manager revoke {name}'. Its contacts are then lost, so add --mail and "
+                    "--smtp to this command",
                     name=others[0],
                 )
             )
@@ -246,6 +251,18 @@ class AlertSetup:
         if response is None:
             raise Refused(msg("alert_setup.no_manager", "run this command on the server that has the web manager"))
         return response
+
+
+def _warn_about_former_notifier() -> None:
+    """Report the notifier of a lost manager. It is not removed, because it may have contacts that the new one lacks."""
+    if (systemd.UNIT_DIR / f"{NOTIFIER_DIR.name}.service").exists():
+        warn(
+            msg(
+                "alert_setup.former_notifier",
+                "This server still has the fallback notifier of another web manager, so alerts may arrive twice. To "
+                "remove it, run 'hasys manager notifier install --remove'.",
+            )
+        )
 
 
 def _load_authority() -> CertificateAuthority:
