@@ -36,7 +36,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT, format_endpoint
 from hasys.node.certificates.pki import CertificateAuthority
-from hasys.node.installation.manager_systemd_units import NOTIFIER_DIR
+from hasys.node.installation.manager_systemd_units import NOTIFIER_SERVICE
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util import envelopes, systemd
 from hasys.workflows.manager_enrollment import NOTIFIER_PREFIX, notifier_name
@@ -255,7 +255,7 @@ class AlertSetup:
 
 def _warn_about_former_notifier() -> None:
     """Report the notifier of a lost manager. It is not removed, because it may have contacts that the new one lacks."""
-    if (systemd.UNIT_DIR / f"{NOTIFIER_DIR.name}.service").exists():
+    if (systemd.UNIT_DIR / NOTIFIER_SERVICE.unit).exists():
         warn(
             msg(
                 "alert_setup.former_notifier",
