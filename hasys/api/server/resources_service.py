@@ -249,18 +249,11 @@ class ResourcesService:
             response.results.add(key=ref.key(), action="created" if created else "configured")
         return response
 
-    def _check_level(self, objects: Sequence[pb.Object]) -> list[Fault]:
-        return [
-            Fault(ref_of(obj), "kind", cluster_level.upgrade_required_message(feature, required_level))
-            for obj in objects
-            for feature, required_level in (_required_cluster_level(obj),)
-            if required_level > self._machine.cluster_level
-        ]
-
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
+        level = self._machine.cluster_level
         # Nobody should be advised to stop a farm for a setting that would then be refused.
-        faults = self._check_level([obj for obj in request.objects if obj.group.spec.farm.sticky_ports])
+        faults = _check_level([obj for obj in request.objects if obj.group.spec.farm.sticky_ports], level)
         faults = faults or check_objects(request.objects, self._machine, removed=frozenset(pruned))
         faults = faults or [fault for ref in pruned for fault in check_no_restore(ref, self._machine)]
         faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
@@ -275,7 +268,7 @@ class ResourcesService:
             )
         faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
-        faults = faults or self._check_level(request.objects)
+        faults = faults or _check_level(request.objects, level)
         waiting = {} if faults or request.dry_run else find_blocking_resources(request.objects, self._machine, pruned)
         if waiting and not request.in_steps:
             faults = [
@@ -557,6 +550,15 @@ async def retry_write_on_errors(
         with suppress(*retryable):
             return await write(attempt)
     return await write(MAX_CONFLICT_ATTEMPTS - 1)
+
+
+def _check_level(objects: Sequence[pb.Object], level: int) -> list[Fault]:
+    return [
+        Fault(ref_of(obj), "kind", cluster_level.upgrade_required_message(feature, required_level))
+        for obj in objects
+        for feature, required_level in (_required_cluster_level(obj),)
+        if required_level > level
+    ]
 
 
 def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
