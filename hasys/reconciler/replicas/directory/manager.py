@@ -109,8 +109,10 @@ class DirectoryReplicaManager(ReplicaManager):
         systemd is about to unmount their read-only views. A worker that sees this demands a full comparison, which
         quarantines every file that the primary changes in the meantime.
         """
+        if not self._workers:
+            return
         with anyio.move_on_after(EXIT_TIMEOUT_SECONDS), suppress(OSError):
-            if self._workers and await to_thread.run_sync(systemd.is_shutting_down, abandon_on_cancel=True):
+            if await to_thread.run_sync(systemd.is_shutting_down, abandon_on_cancel=True):
                 async with anyio.create_task_group() as tasks:
                     for worker in self._workers.values():
                         tasks.start_soon(worker.stop_secondary)
