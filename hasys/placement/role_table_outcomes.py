@@ -164,12 +164,13 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
 
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
-    """Return the node that would be selected if every member were healthy."""
+    """Return the node that would be selected if every member were healthy, except those confirmed to be off."""
     unmet_preferences = partial(group_rules.count_unmet_preferences, group=group, view=builder.view)
     for name in sorted(group.nodes_by_priority, key=unmet_preferences):
         node = builder.nodes.get(name)
         is_away = node is None or node.is_leaving or bool(node_selection.explain_manual_only(name, group, builder.view))
         is_away = is_away or bool(group_rules.find_obstacle(name, group, builder.view))
+        is_away = is_away or (node is not None and node.record.fence_confirmed)
         if node is not None and node.runs_groups and not is_away and name not in group.record.failures:
             return name
     return None
