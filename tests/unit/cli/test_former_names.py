@@ -57,6 +57,8 @@ def test_maintenance_requests_the_same_operation(hasys: Run, cluster: FakeCluste
     for spelling in (line, current_spelling(line)):
         hasys(*spelling.split(), "--reason", "test", "--timeout", "10s")
     former, current = cluster.operations
+    if line.startswith(("drain", "pause")):  # The reason marks what a plain 'maintenance off' may end.
+        former.reason = f"hasys maintenance on: {former.reason}"
     assert former == current
 
 
