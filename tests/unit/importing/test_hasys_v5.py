@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from hasys.importing import hasys_v5, shell_variables
 from hasys.importing.hasys_v5 import ImportOptions
 from hasys.importing.result import ImportResult
-from hasys.model.terms import standard_manifest
 from tests.support.cli.import_results import specs, validation_errors
 from tests.support.messages import english, has_message, pattern
 
@@ -186,6 +185,6 @@ values = st.one_of(st.text(max_size=20), st.integers(-5, 10_000).map(str), st.sa
 def test_every_v5_setting_is_translated_or_reported(pairs: list[tuple[str, str]], rest: str) -> None:
     text = "\n".join(f"{name}={value}" for name, value in pairs) + "\n" + rest
     result = hasys_v5.translate(text, ImportOptions("g", ["n1"], "demo", "/dev/x", "/srv/x"))
-    assert list(yaml.safe_load_all(result.render_manifest(text))) == standard_manifest(result.objects)
+    assert list(yaml.safe_load_all(result.render_manifest(text))) == result.objects
     assignments, other = shell_variables.parse_assignments(text)
     assert len(result.skipped) >= len(other) + sum(1 for assignment in assignments if assignment.error)
