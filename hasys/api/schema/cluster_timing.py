@@ -1,6 +1,9 @@
-"""Complete the timing of an applied Cluster before it is validated and stored."""
+"""Complete the timing of an applied Cluster before it is stored, and check it against the watchdogs."""
 
 from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
 
 from hasys.api.schema.errors import Fault, Invalid
 from hasys.api.schema.kinds import Ref
@@ -9,6 +12,8 @@ from hasys.api.schema.protobuf_time_conversion import (
     expand_timing,
     format_duration,
     requested_timing,
+    seconds,
+    timing_of,
     timing_to_proto,
 )
 from hasys.model.coded_messages import msg
@@ -50,6 +55,34 @@ def complete_timing(cluster: pb.Cluster, stored: pb.Cluster | None, policy: str)
     if faults:
         raise Invalid(faults)
     spec.timing.CopyFrom(timing)
+
+
+def check_watchdogs(
+    objects: Iterable[pb.Object], stored: pb.Cluster | None, nodes: Iterable[pb.Object]
+) -> Iterator[Fault]:
+    """Yield a fault for each armed watchdog that is too short for the longer lease of a valid applied Cluster."""
+    for cluster in (obj.cluster for obj in objects if obj.HasField("cluster")):
+        if stored is None or (ttl := timing_of(cluster.spec).ttl) <= timing_of(stored.spec).ttl:
+            continue
+        for node in (obj.node for obj in nodes):
+            if problem := explain_short_watchdog(node.metadata.name, seconds(node.status.watchdog), ttl):
+                yield Fault(Ref("Cluster", "", cluster.metadata.name), "spec.timing.ttl", problem)
+
+
+def explain_short_watchdog(node: str, timeout: float, ttl: float) -> str:
+    """Return why a watchdog timeout is too short for a lease, or "". A timeout of 0 means no watchdog.
+
+    Only a grant pets the watchdog of an Active, so the lease must expire and the fence must finish before the timeout.
+    """
+    if not 0 < timeout < 2 * ttl:
+        return ""
+    return msg(
+        "detection.watchdog_too_short",
+        "the watchdog of {node} needs a timeout of at least twice the lease, or a network interruption could reset "
+        "the node; first run 'hasys config set {node} watchdog.timeout={seconds}s'",
+        node=node,
+        seconds=math.ceil(2 * ttl),
+    )
 
 
 def _clear_stale_values(spec: pb.ClusterSpec, stored: pb.ClusterSpec) -> None:

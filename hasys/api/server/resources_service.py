@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from hasys.api.schema import group_backups
-from hasys.api.schema.cluster_timing import complete_timing
+from hasys.api.schema.cluster_timing import check_watchdogs, complete_timing
 from hasys.api.schema.deletion_checks import check_deletion, check_no_restore
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter, parse_cursor
@@ -267,6 +267,7 @@ class ResourcesService:
                 check_two_node_replication(request.objects, self._machine, policy, self._machine.cluster_level)
             )
         faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
+        faults = faults or list(check_watchdogs(request.objects, self._machine.cluster(), self._machine.list("Node")))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
         faults = faults or _check_level(request.objects, level)
         waiting = {} if faults or request.dry_run else find_blocking_resources(request.objects, self._machine, pruned)

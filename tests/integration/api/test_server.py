@@ -8,14 +8,14 @@ from dataclasses import fields
 import pytest
 
 from hasys.api.schema.errors import Denied, Invalid, TooLarge
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.schema.protobuf_time_conversion import duration, timing_of
 from hasys.model.cluster_level import BASE_LEVEL, FAILOVER_OPTIONS, LAST_NODE
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.timing import PROFILES, Timing
-from hasys.v1 import api_pb2
+from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
@@ -57,6 +57,20 @@ async def test_all_timing_values_are_stored_so_other_versions_read_the_same(clus
         assert len(stored.spec.timing.ListFields()) == len(fields(Timing))
         assert timing_of(stored.spec) == timing_of(desired.cluster.spec)
         assert (await client.apply([desired])).results[0].action == "unchanged"
+
+
+async def test_lease_cannot_grow_beyond_half_of_a_watchdog_timeout(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([cluster_with_timing("wan", ttl=20.0)])
+    node = copy_object(await client.get("Node", "n2"))
+    node.node.status.watchdog.seconds = 12
+    command = store_pb2.Command(mutations=[store_pb2.Mutation(put_status=node)])
+    cluster.members["n1"].engine.apply_now(command.SerializeToString())
+    for ttl in (20.0, 10.0, 5.0, 6.0):  # A lease that is already too long may stay or shrink.
+        await client.apply([cluster_with_timing("wan", ttl=ttl)])
+    for dry_run in (True, False):
+        with pytest.raises(Invalid, match=pattern("detection.watchdog_too_short", node="n2", seconds=13)):
+            await client.apply([cluster_with_timing("wan", ttl=6.1)], dry_run=dry_run)
 
 
 async def test_profile_fastest_is_refused_while_a_member_may_not_know_its_name(cluster: Cluster) -> None:

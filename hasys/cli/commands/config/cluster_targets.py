@@ -7,17 +7,18 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hasys.api.client import Client
+from hasys.api.schema.cluster_timing import explain_short_watchdog
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.node_steps import settings_steps
 from hasys.api.schema.node_steps.settings_steps import SettingsReport
-from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds, timing_of
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_path
 from hasys.cli.commands.config import cluster_settings
 from hasys.cli.commands.config.cluster_settings import TARGET as CLUSTER
 from hasys.cli.commands.config.dialog import ChangeOptions
 from hasys.cli.output_translation import warn
-from hasys.config import NodeConfig, editable_keys
+from hasys.config import NodeConfig, WatchdogConfig, editable_keys
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable
@@ -163,6 +164,8 @@ def change(target: str, values: Values, options: ChangeOptions) -> None:
         for name in names
     }
     planned, skipped = _plan_members(members, requests, is_cluster=is_cluster)
+    if (cluster := plan.cluster if plan else members.cluster) is not None:
+        _check_planned_watchdogs(members, planned, timing_of(cluster.spec).ttl)
     changes = [*(plan.changes if plan else ()), *_merge(planned, is_cluster=is_cluster)]
     new_values = {each.key: each.new for changed in planned.values() for each in changed}
     effects = [*(plan.effects if plan else ()), *_describe_effects(new_values)]
@@ -180,6 +183,17 @@ def change(target: str, values: Values, options: ChangeOptions) -> None:
     if is_confirmed:
         has_watchdog = members.status.cluster.quorum and "watchdog" in map(editable_keys.section_of, new_values)
         options.done(target, run_with_client(_check_watchdogs) if has_watchdog else ())
+
+
+def _check_planned_watchdogs(members: _Members, planned: Mapping[str, tuple[SettingChange, ...]], ttl: float) -> None:
+    """Refuse a timeout that is too short. A node compares it only with the lease that the cluster was created with."""
+    for name, changes in planned.items():
+        if new := {each.key: each.new for each in changes if each.key in ("watchdog.mode", "watchdog.timeout")}:
+            values = {setting.key: setting.value for setting in members.call(name, {}).settings} | new
+            text = values["watchdog.timeout"]
+            timeout = seconds(parse_duration(text)) if text else WatchdogConfig().timeout
+            if values["watchdog.mode"] != "off" and (problem := explain_short_watchdog(name, timeout, ttl)):
+                raise Refused(problem)
 
 
 async def _check_watchdogs(client: Client) -> list[str]:
