@@ -56,6 +56,15 @@ def plan_restart(group: str, resources: Iterable[Resource], only: str = "") -> d
     return plan
 
 
+def explain_farm_restart(group: str) -> str:
+    """Return why a farm cannot restart a single resource."""
+    return msg(
+        "restart.farm_resource",
+        "a farm restarts all of its programs, one node at a time; run 'hasys restart {group}'",
+        group=group,
+    )
+
+
 def _find_predecessors(name: str, resources: Mapping[str, Resource]) -> set[str]:
     found: set[str] = set()
     pending = [name]

@@ -9,7 +9,7 @@ from hasys.api.schema.errors import Denied, Fault, Invalid
 from hasys.api.schema.kinds import Ref, unwrap_resource
 from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.protobuf_time_conversion import format_time, now
-from hasys.api.schema.restart_plan import plan_restart
+from hasys.api.schema.restart_plan import explain_farm_restart, plan_restart
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.command_tracker import CommandTracker
 from hasys.model import cluster_level
@@ -173,7 +173,11 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
 def resolve_restart(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachine) -> None:
     """Address a valid restart of a running group to its Active. Raise ``Invalid`` if it has nothing to restart."""
     group = machine.group(spec.group) if spec.type == pb.OperationSpec.Restart else None
-    if group is None or group.spec.mode == pb.GroupSpec.Farm or group.metadata.owner:
+    if group is None:
+        return
+    if group.spec.mode == pb.GroupSpec.Farm or group.metadata.owner:
+        if spec.step:
+            raise Invalid([Fault(ref, "spec.step", explain_farm_restart(group.metadata.owner or spec.group))])
         return
     if machine.cluster_level < cluster_level.ONLINE_SETTINGS:
         feature = msg("feature.restart_in_place", "the restart of a group that is not a farm")

@@ -9,7 +9,7 @@ import click
 
 from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
-from hasys.api.schema.restart_plan import plan_restart
+from hasys.api.schema.restart_plan import explain_farm_restart, plan_restart
 from hasys.cli.cluster_connection import ClusterClient, run_even_alone
 from hasys.cli.commands import operations
 from hasys.cli.name_completion import GROUP
@@ -60,13 +60,7 @@ async def _preview(cluster: ClusterClient, name: str, wanted: str) -> tuple[str,
         return wanted, ""  # The operation reports this.
     if group.spec.mode == pb.GroupSpec.Farm:
         if wanted:
-            raise Refused(
-                msg(
-                    "restart.farm_resource",
-                    "a farm restarts all of its programs, one node at a time; run 'hasys restart {group}'",
-                    group=name,
-                )
-            )
+            raise Refused(explain_farm_restart(name))
         return "", ""
     resources = {item.metadata.name: item for item in filter(None, map(unwrap_resource, objects))}
     units = {getattr(item.spec, "unit", "").removesuffix(".service"): key for key, item in resources.items()}

@@ -292,3 +292,13 @@ def group_with_priority(priority: int) -> pb.Object:
     obj = group("web")
     obj.group.spec.nodes[0].priority = priority * 3
     return obj
+
+
+async def test_restart_of_one_resource_of_a_farm_is_refused(cluster: Cluster) -> None:
+    client, farm = await cluster.client(), group("web")
+    farm.group.spec.mode = pb.GroupSpec.Farm
+    await client.apply([farm, vip("web-ip", "web")])
+    with pytest.raises(Invalid, match=pattern("restart.farm_resource")):
+        await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Restart, group="web", step="web-ip"))
+    whole = await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Restart, group="web"))
+    assert whole.status.state == "Pending"
