@@ -73,11 +73,15 @@ class Quarantine:
     def __init__(self, index: Path) -> None:
         self._index = index
 
-    def move(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> QuarantineEntry:
+    def move(
+        self, origin: Origin, sources: Mapping[str, Path], parent: Path, previous: QuarantineEntry | None = None
+    ) -> QuarantineEntry:
         """Move files and directories into a new entry below ``parent``, each to the relative name that is its key.
 
         A source on another file system is copied and synced before it is removed. After a crash, the same call
         continues with the same entry. Raises :class:`NoSpace` before it changes anything, and ``OSError``.
+
+        ``previous`` is the entry that has held the data so far. If it was reported, the new one raises no event.
         """
         present = {name: path for name, path in sources.items() if os.path.lexists(path)}
         device = nearest_existing(parent).stat().st_dev
@@ -91,6 +95,8 @@ class Quarantine:
                     raise
                 copy_tree(source, target)
                 _remove(source)
+        if previous is not None and (generation := self._reported_cluster_generation(previous)) is not None:
+            replace_file(self._reported_marker_path(entry), generation.encode())
         entry = self.mark_entry_complete(entry)
         for directory in {source.parent for source in present.values() if source.parent.is_dir()}:
             sync_directory(directory)

@@ -66,9 +66,11 @@ def not_released_error(name: str, node: str) -> Refused:
 
 def _move_quarantined_files(metadata_dir: Path, group: str, quarantine: Quarantine) -> None:
     root = metadata_dir.parent
-    origins = {entry.location: entry.origin for entry in quarantine.entries()}
+    listed = {entry.location: entry for entry in quarantine.entries()}
     unlisted = Origin("ReplicatedDirectory", group, root.name, str(root), _REASON)
     for backup in sorted(entry for entry in metadata_dir.iterdir() if entry.name.startswith(_DATA_PREFIXES)):
         if files := {file.name: file for file in backup.iterdir()}:
-            quarantine.move(origins.get(backup, unlisted), files, root.with_name(f"{root.name}.quarantine"))
+            previous = listed.get(backup)
+            origin = previous.origin if previous else unlisted
+            quarantine.move(origin, files, root.with_name(f"{root.name}.quarantine"), previous)
         quarantine.forget_entry_keeping_data(backup)

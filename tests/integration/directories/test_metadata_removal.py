@@ -56,3 +56,14 @@ def test_metadata_stays_if_the_quarantined_files_cannot_move(root: Path, tmp_pat
     assert (root / ".hasys/notes").exists()
     assert (root / ".hasys/kept-1/orders").exists()
     assert marker_file(tmp_path / "node", "db").exists()
+
+
+def test_moved_entry_is_reported_only_if_it_never_was(root: Path, tmp_path: Path) -> None:
+    for name in ("kept-old", "kept-new", "aside"):
+        write(root / ".hasys" / name / "orders", name)
+    quarantine = Quarantine(tmp_path / "node/quarantine")
+    origin = Origin("ReplicatedDirectory", "db", "db-data", str(root), "it diverged")
+    quarantine.mark_reported(quarantine.register(origin, root / ".hasys/kept-old"), 3)
+    quarantine.register(origin, root / ".hasys/kept-new")
+    remove_metadata(tmp_path / "node", "n1", "db", [str(root)])
+    assert {(entry.location / "orders").read_text() for entry in quarantine.unreported(3)} == {"kept-new", "aside"}
