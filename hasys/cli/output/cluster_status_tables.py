@@ -38,7 +38,7 @@ from hasys.cli.output.restore_summary import summarize_restore
 from hasys.cli.output.status_headline import list_headlines, without_repeated_causes
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
-from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.coded_messages import concat, iter_coded_messages, join_texts, msg
 from hasys.model.two_node_assumptions import describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -51,6 +51,10 @@ _EXPLAINED_BOUND_SECONDS = 10
 _BOUND_NOTE = msg(
     "status_view.bound_note",
     "BOUND is the limit that the timeouts put on a failover; 'hasys doctor what-if NODE' shows the expected time.",
+)
+_SAFE_POLICY_NOTE = msg(
+    "status_view.safe_policy_note",
+    "If a node fails, run 'hasys recover' on the other. For automatic failover, see 'hasys help two-servers'.",
 )
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
@@ -84,6 +88,8 @@ def render_status(
         rows = [row for group in status.groups for row in _group_rows(group, time_formatter)]
         columns = ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "BOUND", "REASON")
         parts += [make_table(columns, rows, optional=("FAILOVER",))]
+        if not headlines and _needs_manual_failover(status):
+            parts += [_translated_text(_SAFE_POLICY_NOTE, style="dim")]
         if any(seconds(group.failover_bound) >= _EXPLAINED_BOUND_SECONDS for group in status.groups):
             parts += [_translated_text(_BOUND_NOTE, style="dim")]
     else:
@@ -99,6 +105,13 @@ def render_status(
             make_table(("TIME", "EVENT", "MESSAGE"), [_short_event_row(event, time_formatter) for event in events]),
         ]
     return Stack(*parts)  # type: ignore[arg-type]
+
+
+def _needs_manual_failover(status: api.StatusResponse) -> bool:
+    """Return whether the policy ``safe`` keeps a group from being redundant, other than as a step of a change."""
+    codes = (part.code for group in status.groups for part in iter_coded_messages(get_prose(group, "alone")))
+    is_safe = status.cluster.policy == "safe" and not status.cluster.policy_change
+    return is_safe and "placement.quorum_depends_on_node" in codes
 
 
 EVENT_COLUMNS = ("TIME", "TYPE", "REASON", "OBJECT", "NODE", "MESSAGE")

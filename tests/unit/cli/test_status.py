@@ -11,8 +11,10 @@ from unittest.mock import Mock
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.config import TAKEOVER_POLICIES
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState, Phase, ResourceState
 from tests import ROOT
 from tests.proofs import proves
@@ -245,3 +247,18 @@ def test_maintenance_status_and_doctor_answer_without_a_majority(
     listing.assert_called_once_with("Node", stale=True)
     result = hasys("doctor", "web")
     assert (result.exit_code, has_message(result.stdout, "status_view.no_quorum_leases_expire")) == (1, True)
+
+
+@pytest.mark.parametrize(("policy", "is_advised"), [("safe", True), ("", False)])
+def test_policy_safe_names_the_way_to_a_failover(
+    hasys: Run, cluster: FakeCluster, policy: str, is_advised: bool
+) -> None:
+    cluster.view = contract_view()
+    cluster.view.cluster.policy = policy
+    for node in cluster.view.nodes:
+        node.state = "Ready"
+    assert not has_message(hasys("status").stdout, "status_view.safe_policy_note")
+    group = cluster.view.groups[0]
+    group.redundant = False
+    set_prose(group, alone=msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1"))
+    assert has_message(hasys("status").stdout, "status_view.safe_policy_note") == is_advised
