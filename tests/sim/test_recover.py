@@ -55,7 +55,8 @@ def test_stopped_group_starts_only_if_named_and_confirmed(cluster: SimulatedClus
 def test_forgotten_hold_does_not_keep_the_service_down(cluster: SimulatedCluster, hold: str) -> None:
     cluster.must_run(*hold.split())
     lose(cluster, "n1")
-    assert has_message(cluster.must_run("status"), "cli_status.recover_hint")
+    hint = "headline.recover_group" if hold == "maintenance on db" else "cli_status.recover_hint"
+    assert has_message(cluster.must_run("status"), hint)
     assert has_message(cluster.must_run("recover", "--yes"), "recover.no_loss")
     assert holder(cluster) == "n2"
 
