@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,10 +14,11 @@ from hasys.resources.application.escaped_processes import describe_escaped
 from hasys.resources.driver import ResourceInstance
 from tests.proofs import proves
 from tests.support.messages import english, has_message
+from tests.support.processes import start_sleep
 
 pytestmark = proves("S1b")
 
-INSTANCE = ResourceInstance("n1", "web", "vm", 3)
+INSTANCE = ResourceInstance("n1", f"web-{os.getpid()}", "vm", 3)  # Each worker sees the processes of the others.
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def cgroup_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def escaped_pid(cgroup_root: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
     """Start a process that has the environment of a hasys program and appears in /machine.slice/guest1.scope."""
     marker_env = {"HASYS_GROUP": INSTANCE.group, "HASYS_RESOURCE": INSTANCE.name}
-    process = subprocess.Popen(["sleep", "60"], env={**os.environ, **marker_env})
+    process = start_sleep(env={**os.environ, **marker_env})
     monkeypatch.setattr(module, "_cgroup_of", lambda directory: "/machine.slice/guest1.scope")
     yield process.pid
     process.kill()

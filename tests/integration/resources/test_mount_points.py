@@ -10,6 +10,7 @@ import pytest
 
 from hasys.resources.replicated_directory import mount_points
 from tests.support.messages import english
+from tests.support.processes import start_sleep
 
 
 def test_empty_and_excluded_directories_do_not_count_as_files(tmp_path: Path) -> None:
@@ -46,7 +47,7 @@ def test_container_that_could_bypass_worker_is_reported(
 
 def test_process_using_path_is_reported(tmp_path: Path) -> None:
     assert mount_points.describe_bypassing_writers([str(tmp_path)]) == ""
-    holder = subprocess.Popen(["sleep", "60"], cwd=tmp_path)
+    holder = start_sleep(cwd=tmp_path)
     try:
         assert mount_points.describe_bypassing_writers([str(tmp_path)]) == english(
             "directory_bypass.in_use", path=tmp_path, processes=f"process {holder.pid} (sleep)"

@@ -23,6 +23,7 @@ from hasys.resources.volume.mounts import MountManager
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.support.lab.disks import SharedDisk as Loop
+from tests.support.processes import start_sleep
 
 
 class DiskHarness:
@@ -76,7 +77,7 @@ class DiskHarness:
     def start_user(self) -> subprocess.Popen[bytes]:
         """Start a process outside of all hasys cgroups that has a file open on the mount."""
         with Path(self.mount_point, "held").open("wb") as held:
-            self.users.append(subprocess.Popen(["sleep", "600"], stdout=held))  # Popen returns after the exec.
+            self.users.append(start_sleep(stdout=held))
         return self.users[-1]
 
     def mount_options(self) -> str:
@@ -84,7 +85,7 @@ class DiskHarness:
 
     def start_bystander(self) -> subprocess.Popen[bytes]:
         """Start a process whose working directory is next to the mount point."""
-        self.users.append(subprocess.Popen(["sleep", "600"], cwd=Path(self.mount_point).parent))
+        self.users.append(start_sleep(cwd=Path(self.mount_point).parent))
         return self.users[-1]
 
     def _try_unmount(self) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -32,6 +31,7 @@ from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.ocf.stop_requests import request_stops
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.processes import start_sleep
 from tests.support.resources.driver_harness import DriverHarness, running, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -326,7 +326,7 @@ def foreign_daemon(node: OcfHarness) -> Iterator[int]:
     """Run a process as another cluster manager would have, and yield its PID."""
     other = Cgroup(node.base.path.with_name(f"ocf-test-{os.getpid()}") / "pacemaker.service")
     other.create()
-    with subprocess.Popen(["sleep", "1000"]) as daemon:
+    with start_sleep() as daemon:
         other.procs_file.write_text(str(daemon.pid))
         (node.directory / "pid").write_text(f"{daemon.pid}\n")
         node.state_file.touch()

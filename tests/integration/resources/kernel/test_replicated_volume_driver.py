@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import signal
-import subprocess
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -23,6 +22,7 @@ from tests.proofs import proves
 from tests.support.lab.disk_harness import DiskHarness, sh, until
 from tests.support.lab.fake_drbd import FakeDrbd
 from tests.support.messages import english, has_message, pattern, starts_with_message
+from tests.support.processes import start_sleep
 
 pytestmark = [
     pytest.mark.lab,
@@ -55,7 +55,7 @@ class VolumeHarness(DiskHarness):
         The first device is enough for DRBD to count as held.
         """
         handles = [os.open(device, os.O_RDONLY) for device in devices]
-        self.users.append(subprocess.Popen(["sleep", "600"], pass_fds=handles))
+        self.users.append(start_sleep(pass_fds=handles))
         for handle in handles:
             os.close(handle)
         self.drbd.set(held=self.users[-1].pid)
