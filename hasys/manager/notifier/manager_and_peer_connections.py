@@ -59,7 +59,8 @@ def _find_manager_url(invitation: Invitation) -> str:
 def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncResponse:
     """Send this notifier's state and return the manager's response. This call blocks. Raises ``Unavailable``."""
     nonce = secrets.token_hex(16)
-    content = seal(invitation.key, pb.SyncRequest(nonce=nonce, state=state))
+    channels = [field.name for field in pb.Contact.DESCRIPTOR.oneofs_by_name["way"].fields]
+    content = seal(invitation.key, pb.SyncRequest(nonce=nonce, state=state, channels=channels))
     request = pb.Sealed(cluster=invitation.cluster, name=invitation.name, content=content)
     response = call_manager(_find_manager_url(invitation), "Notifiers/Sync", request)
     reply = unseal(invitation.key, response, pb.SyncResponse)

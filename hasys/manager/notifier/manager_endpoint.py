@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from hasys.api.schema.errors import Denied
 from hasys.manager.cluster_registry import WatchedCluster
+from hasys.manager.notifications.contacts import without_secrets
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier.protocol import seal, unseal
 from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, derive_peer_key
@@ -18,6 +19,8 @@ from hasys.model.coded_messages import msg
 
 _CONTACT_RECORD_SECONDS = 30.0
 """The minimum interval between two updates of a notifier's last contact time."""
+_ORIGINAL_CHANNELS = ("mail", "service", "webhook", "syslog", "trap", "heartbeat")
+"""The channels of a notifier before version 0.4, which does not list them."""
 
 
 class Notifiers:
@@ -60,6 +63,7 @@ class Notifiers:
             self._coordinator.record_peer_state(sync_request.state, time.monotonic())
             response.state.CopyFrom(self._coordinator.state(cluster))
             response.settings.CopyFrom(self._settings_for_cluster(entry.cluster, peers))
+            _withhold_secrets(response.settings, sync_request.channels or _ORIGINAL_CHANNELS)
         if time.monotonic() >= self._next_record_at.get(entry, 0.0):
             self._next_record_at[entry] = time.monotonic() + _CONTACT_RECORD_SECONDS
             await asyncio.to_thread(self._registry.record_last_seen, entry)
@@ -80,3 +84,13 @@ class Notifiers:
         for contact in settings.contacts:
             contact.ClearField("daily")
         return settings
+
+
+def _withhold_secrets(settings: pb.NotifierSettings, known_channels: Collection[str]) -> None:
+    """Remove the secrets that the notifier would not recognize, and would therefore store unencrypted.
+
+    The contacts stay, because notifiers whose contacts differ send every alert twice.
+    """
+    for contact in settings.contacts:
+        if contact.WhichOneof("way") not in known_channels:
+            contact.CopyFrom(without_secrets(contact))

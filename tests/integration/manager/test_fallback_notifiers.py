@@ -5,6 +5,7 @@ All three senders run in virtual time.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import subprocess
@@ -18,7 +19,7 @@ import pytest
 from hasys.api.schema.errors import Denied
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.notifier.manager_and_peer_connections import query_peer, serve_peers
+from hasys.manager.notifier.manager_and_peer_connections import query_peer, serve_peers, sync_with_manager
 from hasys.manager.notifier.manager_endpoint import Notifiers
 from hasys.manager.notifier.process import FallbackNotifier
 from hasys.manager.notifier.protocol import Invitation, parse_token, seal, unseal
@@ -75,7 +76,7 @@ class Senders:
         clusters = cast(Any, harness.clusters)
         if name == MANAGER_SENDER:
             coordinator = SenderCoordinator(MANAGER_SENDER, harness.dispatcher, clusters, lambda: harness.monotonic)
-            self._service = Notifiers(self.registry, coordinator, harness.store, clusters)
+            self.service = Notifiers(self.registry, coordinator, harness.store, clusters)
         else:
             self.notifiers[name] = FallbackNotifier(
                 self.directories[name],
@@ -99,7 +100,7 @@ class Senders:
 
     async def sync(self, invitation: Invitation, state: pb.SenderState) -> pb.SyncResponse:
         content = seal(invitation.key, pb.SyncRequest(nonce="1", state=state))
-        response = await self._service.sync(
+        response = await self.service.sync(
             pb.Sealed(cluster="c1", name=invitation.name, content=content), Requester("")
         )
         unsealed = unseal(invitation.key, response.content, pb.SyncResponse)
@@ -230,6 +231,27 @@ async def test_notifier_gets_only_contacts_of_its_cluster_and_none_when_revoked(
     await senders.run(1)
     assert store.contacts == {}
     assert senders.notifiers["n2"].peers.peer_key != key
+
+
+async def test_notifier_gets_only_the_secrets_that_it_can_encrypt(
+    senders: Senders, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, invitation = senders.manager.store, senders.invitations["n1"]
+    store.put_contact(pb.Contact(id="sms", http=pb.HttpTemplate(secret=pb.Secret(value="api-key"))))
+    store.put_contact(pb.Contact(id="agent", command=pb.AlertCommand(secret=pb.Secret(value="db-password"))))
+    store.put_rule(pb.Rule(id="r2", contacts=["sms", "agent"], grade="Warning"))
+    secrets = [b"swordfish", b"api-key", b"db-password"]
+
+    to_old = await senders.sync(invitation, pb.SenderState())  # Like version 0.3, this request lists no channels.
+    assert [secret for secret in secrets if secret in to_old.SerializeToString()] == [b"swordfish"]
+
+    monkeypatch.setattr(
+        "hasys.manager.notifier.manager_and_peer_connections.call_manager",
+        lambda url, method, request: asyncio.run(senders.service.sync(request, Requester(""))).content,
+    )
+    to_current = await asyncio.to_thread(sync_with_manager, invitation, pb.SenderState())
+    assert all(secret in to_current.SerializeToString() for secret in secrets)
+    assert len(to_old.settings.contacts) == len(to_current.settings.contacts)
 
 
 async def test_replaced_token_is_refused(senders: Senders) -> None:
