@@ -18,7 +18,7 @@ from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.replica_progress import describe_replica_progress
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import concat, iter_coded_messages, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.scheduled_jobs import JobPlan
@@ -249,15 +249,23 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
     async for _ in Attempts(REDUNDANCY_TIMEOUT_SECONDS, POLL_SECONDS):
         # The status is read last, so that it reflects every comparison that the group shows.
         unreported = await _describe_unreported_link(cluster, (await cluster.get("Group", group)).group)
-        view = (await cluster.status(group)).groups[0]
+        status = await cluster.status(group)
+        view = status.groups[0]
         if view.redundant and not unreported:
             return ""
+        resyncing = [replica for each in view.resources for replica in each.copies if replica.state == "Joining"]
+        if status.cluster.policy == "safe" and not resyncing and is_quorum_only_obstacle(get_prose(view, "alone")):
+            break
         if view.only_differences and not await has_job_differences(cluster, group):
             break
-    resyncing = [replica for resource in view.resources for replica in resource.copies if replica.state == "Joining"]
     if resyncing and not view.redundant:
         return describe_replica_progress(resyncing[0])
     return unreported if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
+
+
+def is_quorum_only_obstacle(reason: str) -> bool:
+    """Return whether a group is not redundant because the quorum needs its node, although no voter is missing."""
+    return [part.code for part in iter_coded_messages(reason)] == ["placement.quorum_depends_on_node"]
 
 
 async def _describe_unreported_link(cluster: Client, group: pb.Group) -> str:

@@ -4,6 +4,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.cli.commands.protect import flow
 from hasys.model.coded_messages import concat, msg
 from hasys.v1 import api_pb2 as api
@@ -85,3 +86,26 @@ def test_verdict_does_not_promise_redundancy_that_the_voters_cannot_give(
     monkeypatch.setattr(flow, "run_with_client", lambda _: concat(reason, detail))
     flow.report_redundancy("shop")
     assert has_message(capsys.readouterr().out, code)
+
+
+@pytest.mark.parametrize(
+    ("policy", "replica", "detail", "is_final"),
+    [
+        ("safe", "InStep", "", True),
+        ("safe", "Joining", "", False),
+        ("safe", "InStep", msg("placement.voters_unreachable", "{names} unreachable", names="n2"), False),
+        ("", "InStep", "", False),
+    ],
+)
+async def test_wait_ends_when_only_the_policy_prevents_a_failover(
+    monkeypatch: pytest.MonkeyPatch, policy: str, replica: str, detail: str, is_final: bool
+) -> None:
+    monkeypatch.setattr("hasys.workflows.protection.protect.POLL_SECONDS", 0)
+    reason = msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1")
+    first = api.StatusResponse(cluster=api.ClusterView(policy=policy))
+    first.groups.add().resources.add().copies.add(state=replica)
+    set_prose(first.groups[0], alone=concat(reason, detail))
+    cluster = AsyncMock()
+    cluster.get.return_value = pb.Object()
+    cluster.status.side_effect = [first, api.StatusResponse(groups=[api.GroupView(redundant=True)])]
+    assert await wait_for_redundancy(cluster, "shop") == (reason if is_final else "")

@@ -17,7 +17,7 @@ from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo, warn
-from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.modules import templates
@@ -217,8 +217,7 @@ def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
 def report_redundancy(group: str) -> None:
     """Wait briefly for a new group to become redundant, and print the result."""
     reason = run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group))
-    # No voter is missing, so waiting will not change this.
-    if [part.code for part in iter_coded_messages(reason)] == ["placement.quorum_depends_on_node"]:
+    if workflow.is_quorum_only_obstacle(reason):
         print_message(
             msg(
                 "protect.manual_failover",
