@@ -21,7 +21,7 @@ from hasys.cli.output_translation import warn
 from hasys.config import NodeConfig, WatchdogConfig, editable_keys
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import HasysError, NotFound, Refused, Unavailable
+from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.model.setting_changes import Setting, SettingChange
 from hasys.node.config_discovery import find_own_member
 from hasys.portable import IS_WINDOWS
@@ -174,15 +174,38 @@ def change(target: str, values: Values, options: ChangeOptions) -> None:
     if is_confirmed:
         if plan is not None and plan.changes:
             run_with_client(lambda client: _apply_cluster(client, plan, options))
-        for name in (name for name, changed in planned.items() if changed):
-            members.call(name, requests[name], dry_run=False)
-            if is_cluster:
-                options.progress(msg("config.changed", "changed the settings of {target}", target=name))
+        if is_cluster:
+            _change_members(members, {name: requests[name] for name in planned if planned[name]}, skipped, options)
+        else:
+            members.call(names[0], requests[names[0]], dry_run=False)
     if skipped:
         raise Refused(join_texts("\n", skipped))
     if is_confirmed:
         has_watchdog = members.status.cluster.quorum and "watchdog" in map(editable_keys.section_of, new_values)
         options.done(target, run_with_client(_check_watchdogs) if has_watchdog else ())
+
+
+def _change_members(
+    members: _Members, requests: Mapping[str, Values], skipped: list[str], options: ChangeOptions
+) -> None:
+    """Change one member after the other. An error names the members that remain.
+
+    An Active refuses to change an armed watchdog. It comes last, so that its groups can move to a finished node.
+    """
+    actives = {group.active for group in members.status.groups}
+    names = sorted(requests, key=lambda name: name in actives)
+    for index, name in enumerate(names):
+        try:
+            members.call(name, requests[name], dry_run=False)
+        except HasysError as error:
+            advice = msg(
+                "node_settings.incomplete",
+                "the change is not complete on {names}; fix the cause, then repeat this command to complete it",
+                names=", ".join(names[index:]),
+            )
+            text = join_texts("\n", (str(error), advice, *skipped))
+            raise (Unknown if isinstance(error, Unknown) else Refused)(text) from None
+        options.progress(msg("config.changed", "changed the settings of {target}", target=name))
 
 
 def _check_planned_watchdogs(members: _Members, planned: Mapping[str, tuple[SettingChange, ...]], ttl: float) -> None:
