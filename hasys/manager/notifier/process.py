@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
+from urllib.parse import urlsplit
 
 from hasys.api.client import join_manager
 from hasys.linux.sd_notify import READY, Notifier
@@ -22,6 +23,7 @@ from hasys.manager.database import Database
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
+from hasys.manager.notifications.planned_work import LIMIT_SECONDS, SETTLE_SECONDS, Work
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier import manager_and_peer_connections
@@ -145,6 +147,7 @@ class FallbackNotifier:
         self._cluster = cluster
         self._monotonic = monotonic
         self._manager_seen = monotonic()
+        self._allowed_absence = MANAGER_TIMEOUT_SECONDS
         self._saved: dict[str, bytes] = {}
         self.coordinator = SenderCoordinator(invitation.name, dispatcher, [cluster], monotonic)
         self.peers = pb.NotifierSettings()
@@ -203,7 +206,7 @@ class FallbackNotifier:
                 )
             )
             return
-        self._manager_seen = self._monotonic()
+        self._manager_seen, self._allowed_absence = self._monotonic(), MANAGER_TIMEOUT_SECONDS
         self.coordinator.record_peer_state(response.state, requested_at)
         if self._has_open_manager_alert():
             self._report_manager_reachability(
@@ -216,7 +219,10 @@ class FallbackNotifier:
             )
 
     def on_manager_failure(self, reason: str) -> None:
-        if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._has_open_manager_alert():
+        absence = self._monotonic() - self._manager_seen
+        if self._has_planned_work_on_manager_node():  # After a boot, the manager may start later than its node.
+            self._allowed_absence = min(absence + SETTLE_SECONDS, LIMIT_SECONDS[Work.SHUTDOWN])
+        if absence >= self._allowed_absence and not self._has_open_manager_alert():
             self._report_manager_reachability(
                 manager_event_reasons.MANAGER_UNREACHABLE,
                 msg(
@@ -226,6 +232,15 @@ class FallbackNotifier:
                 ),
                 reason,
             )
+
+    def _has_planned_work_on_manager_node(self) -> bool:
+        """Return whether the manager's URL names a member that was drained or has shut down gracefully."""
+        host = urlsplit(self._invitation.url).hostname
+        names = {node.name for node in self._cluster.state.nodes() if host in (node.name, *node.addresses)}
+        return any(
+            item.incident.node in names and item.work.keys() & {Work.DRAIN, Work.SHUTDOWN}
+            for item in self._dispatcher.store.aggregators_of(self._cluster.id)
+        )
 
     def _has_open_manager_alert(self) -> bool:
         return bool(self._dispatcher.store.open_problems(self._cluster.id, "", manager_event_reasons.MANAGER_SUBJECT))

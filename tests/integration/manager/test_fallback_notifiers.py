@@ -38,6 +38,8 @@ from tests.support.messages import pattern
 pytestmark = pytest.mark.anyio
 NOTIFIERS = ("n1", "n2")
 FAILED = "[Critical] web failed - factory"
+UNREACHABLE = "[Warning] the web manager is unreachable from n1 - factory"
+MANAGER_ADDRESS = "192.0.2.13"
 
 
 class Senders:
@@ -54,7 +56,7 @@ class Senders:
             self.data_directory.clusters_dir / "c1/ca.crt",
             self.data_directory.url_file,
         ):
-            file.write_text("https://manager")
+            file.write_text(f"https://{MANAGER_ADDRESS}:7443")
         self.registry = NotifierRegistry(self.data_directory)
         self.invitations = {name: self.registry.invite(name, "", "", 7444) for name in NOTIFIERS}
         self.directories = {name: directory / (name or "manager") for name in (MANAGER_SENDER, *NOTIFIERS)}
@@ -92,9 +94,10 @@ class Senders:
         for harness in self.harnesses.values():
             harness.clusters[0].status = status
 
-    async def publish(self, reason: str) -> None:
+    async def publish(self, reason: str, node: str = "n1", actor: str = "") -> None:
         """Deliver a new event to every sender that is alive."""
-        self._events.append(event(reason, self.manager.now))
+        self._events.append(event(reason, self.manager.now, node=node))
+        self._events[-1].actor = actor
         for name in self.harnesses.keys() - self.dead:
             await self.harnesses[name].publish(self._events[-1])
 
@@ -215,9 +218,43 @@ async def test_manager_outage_and_return_are_each_reported_once(senders: Senders
     senders.manager.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
     await senders.run(1)
     senders.dead.add(MANAGER_SENDER)
-    assert await senders.run(30) == [("n1", "[Warning] the web manager is unreachable from n1 - factory")]
+    assert await senders.run(30) == [("n1", UNREACHABLE)]
     await senders.start(MANAGER_SENDER)
     assert await senders.run(10) == [("n1", "[OK] the web manager is reachable again from n1 - factory")]
+
+
+async def _shut_down_with_manager(senders: Senders, node: str) -> None:
+    """Announce the shutdown of a node, and stop the manager, which runs on n3."""
+    senders.manager.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
+    status = with_majority()
+    status.nodes.add(name="n3", state="Ready", addresses=[MANAGER_ADDRESS])
+    senders.set_status(status)
+    await senders.run(1)
+    senders.dead.add(MANAGER_SENDER)
+    await senders.publish("NodeDrained", node, actor=f"agent/{node}")
+
+
+async def test_graceful_reboot_of_the_managers_server_is_not_reported(senders: Senders) -> None:
+    await _shut_down_with_manager(senders, "n3")
+    assert await senders.run(180) == []
+    await senders.publish("NodeReady", "n3")
+    assert await senders.run(30) == []
+    await senders.start(MANAGER_SENDER)
+    assert await senders.run(10) == []
+    senders.dead.add(MANAGER_SENDER)
+    assert await senders.run(30) == [("n1", UNREACHABLE)]
+
+
+@pytest.mark.parametrize(("node", "returns", "limit"), [("n1", False, 20), ("n3", True, 120), ("n3", False, 900)])
+async def test_manager_is_reported_once_no_shutdown_explains_its_absence(
+    senders: Senders, node: str, returns: bool, limit: int
+) -> None:
+    await _shut_down_with_manager(senders, node)
+    await senders.run(1)
+    if returns:
+        await senders.publish("NodeReady", node)
+    assert await senders.run(limit - 5) == []
+    assert await senders.run(15) == [("n1", UNREACHABLE)]
 
 
 async def test_notifier_gets_only_contacts_of_its_cluster_and_none_when_revoked(senders: Senders) -> None:
