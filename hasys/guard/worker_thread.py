@@ -20,7 +20,9 @@ from hasys.util.files import ensure_private_directory, replacing
 
 RequestT = TypeVar("RequestT")
 ResultT = TypeVar("ResultT")
-DISK_FAILURE_ERRNOS = frozenset((errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN))
+_EUCLEAN = 117
+"""A corrupt file system. Commands import this module on Windows too, where :mod:`errno` lacks the name."""
+DISK_FAILURE_ERRNOS = frozenset((errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, _EUCLEAN))
 _STACK_BYTES = 256 * 1024
 """The stack size of the thread. It is small because memory is locked and the thread needs little."""
 

@@ -48,6 +48,8 @@ POSIX_NAME = re.compile(
       |signal\.(SIG(?!(INT|TERM|BREAK|ABRT|_DFL|_IGN)$)\w+|alarm|setitimer|p(thread|idfd)_\w+)
       |socket\.(AF_(UNIX|NETLINK|PACKET)|SOCK_(NONBLOCK|CLOEXEC)|MSG_DONTWAIT|SO_(REUSEPORT|REUSEADDR|PEERCRED|BINDTO\w+)
         |TCP_(INFO|MAXSEG|USER_TIMEOUT))
+      |errno\.E(UCLEAN|NOTBLK|MULTIHOP|BAD(E|R|RQC|SLT|FD)|NO(NET|PKG|KEY|MEDIUM|TUNIQ)|RE(START|MOTEIO|MCHG)|COMM
+        |MEDIUMTYPE|(KEY|LIB)\w+)
       |select\.(e?poll|E?POLL\w+)|time\.(clock_\w+|CLOCK_\w+|tzset)|\w+\.(add_signal_handler|sendmsg|recvmsg)""",
     re.VERBOSE,
 )
@@ -144,6 +146,7 @@ def test_sdk_witness_manager_and_main_commands_call_nothing_that_windows_lacks()
     ("source", "on_import", "in_functions"),
     [
         ("import fcntl", ["import fcntl"], []),
+        ("CODES = errno.EIO, errno.EUCLEAN", ["errno.EUCLEAN"], []),
         ("def f(flags=os.O_CLOEXEC):\n    os.geteuid()", ["os.O_CLOEXEC"], ["os.geteuid"]),
         ("if sys.platform == 'win32':\n    pass\nelse:\n    import pwd", [], []),
         ("def f():\n    if sys.platform == 'win32':\n        return\n    os.fork()", [], []),
