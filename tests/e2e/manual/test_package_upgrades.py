@@ -55,7 +55,7 @@ def _add_row(servers: Servers, machine: str) -> int:
 
 def _roles(servers: Servers) -> tuple[str, str]:
     """Wait until the replicas are in sync, and return the Active and the Standby."""
-    servers.wait_success("n1", "hasys directory status | grep InStep && hasys status | grep '^db *Running'")
+    servers.wait_success("n1", "hasys data status | grep InSync && hasys status | grep '^db *Running'")
     active = servers.status()["groups"][0]["active"]
     return active, "n2" if active == "n1" else "n1"
 
