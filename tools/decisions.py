@@ -217,10 +217,10 @@ OPERATIONS = {
     "retry": Operation("op", OperationType.RETRY, "web"),
     "stop": Operation("op", OperationType.STOP, "web"),
     "start": Operation("op", OperationType.START, "web"),
-    "pause": Operation("op", OperationType.PAUSE, "web"),
-    "resume": Operation("op", OperationType.RESUME, "web"),
-    "drain n1": Operation("op", OperationType.DRAIN, node="n1"),
-    "undrain n1": Operation("op", OperationType.UNDRAIN, node="n1"),
+    "maintenance on --failover-only": Operation("op", OperationType.PAUSE, "web"),
+    "maintenance off --failover-only": Operation("op", OperationType.RESUME, "web"),
+    "maintenance on n1 --evacuate": Operation("op", OperationType.DRAIN, node="n1"),
+    "maintenance off n1 --evacuate": Operation("op", OperationType.UNDRAIN, node="n1"),
     "fence-confirm n1": Operation("op", OperationType.FENCE_CONFIRM, node="n1"),
 }
 INITIAL_STATES: dict[str, Change] = {
