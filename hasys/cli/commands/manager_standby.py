@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from pathlib import Path
 
@@ -23,10 +24,29 @@ from hasys.model.manager_protection import DATA_DIRECTORY
 def snapshot(certificate: Path | None, key: Path | None) -> None:
     """Copy this node's replica of the manager's data for the standby service. That service invokes this command."""
     log_to_stderr(role="manager")
-    # systemd hides the directories of other dynamic users from this service, even from a command that runs as root.
-    take_snapshot(Path(f"/proc/1/root{DATA_DIRECTORY}"), StandbyDirectory())
+    take_snapshot(_expose_replica(), StandbyDirectory())
     if certificate and key:
         copy_user_certificate((certificate, key), StandbyDirectory())
+
+
+def _expose_replica() -> Path:
+    """Return a path to the replica on disk, valid until the working directory changes.
+
+    The replica's usual path would block on a former Active, which pauses the group when it loses the majority.
+    """
+    # Windows imports this module too, and cannot import these.
+    from hasys.directories.clone.location import DIRECTORY_FLAGS, run_uncovered
+    from hasys.linux.disks import mount_namespaces
+
+    try:
+        # systemd hides the directories of other dynamic users from this service, even from a command that runs as root.
+        with mount_namespaces.enter("/proc/1/ns/mnt"):
+            directory = run_uncovered(DATA_DIRECTORY, lambda: os.open(DATA_DIRECTORY, DIRECTORY_FLAGS))
+    except FileNotFoundError:  # This node has no replica yet, so its snapshot is empty.
+        return Path(DATA_DIRECTORY)
+    os.fchdir(directory)
+    os.close(directory)
+    return Path()
 
 
 @click.command(hidden=True)
