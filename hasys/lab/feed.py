@@ -58,7 +58,9 @@ class StatusFeed:
                 remaining = started + timeout - time.monotonic()
                 if remaining <= 0:
                     last_seen = (
-                        brief(self._latest) if self._latest and self._arrived_at > started else "no status received"
+                        _with_redundancy(self._latest)
+                        if self._latest and self._arrived_at > started
+                        else "no status received"
                     )
                     raise TimeoutError(f"after {timeout:g} s still waiting for {what}; last seen: {last_seen}")
                 self._changed.wait(remaining)
@@ -100,6 +102,11 @@ def holds(condition: Callable[[Status], object], status: Status) -> bool:
         return bool(condition(status))
     except KeyError:
         return False
+
+
+def _with_redundancy(status: Status) -> str:
+    """Return the summary of a status, followed by the reasons why its groups are not redundant."""
+    return "; ".join([brief(status), *(f"{g['name']}: {g['alone']}" for g in status["groups"] if g.get("alone"))])
 
 
 def brief(status: Status) -> str:
