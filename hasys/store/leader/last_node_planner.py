@@ -19,7 +19,7 @@ from hasys.v1 import store_pb2
 RETURN_SECONDS = 2.0
 """How long the absent voter must answer before the mode ends, so that one that fails at each start does not end it."""
 CONFIRMATION_SECONDS = 30.0
-"""How long a node may withhold its confirmation before the cluster returns to where it came from."""
+"""How long a node may withhold its confirmation beyond one TTL before the cluster returns to where it came from."""
 
 
 class LastNodePlanner:
@@ -114,7 +114,8 @@ class LastNodePlanner:
         )
         awaited = record.pair - record.confirmed if record.previous and record.mode.may_have_tokens else ()
         self._awaited_since = {node: self._awaited_since.get(node, now) for node in awaited}
-        stuck = {node for node, since in self._awaited_since.items() if now > since + CONFIRMATION_SECONDS}
+        limit = self._grantor.ttl_max + CONFIRMATION_SECONDS  # A guard first lets its earlier rights expire.
+        stuck = {node for node, since in self._awaited_since.items() if now > since + limit}
         result = steps.next_record(record, lost | stuck, is_wanted=is_wanted)
         if result == record:
             if is_wanted and not record.mode.may_have_tokens:

@@ -161,6 +161,15 @@ def test_node_that_cannot_confirm_does_not_keep_the_cluster_between_the_modes() 
     assert not leader.run(10).absent
 
 
+@pytest.mark.parametrize("ttl", [31, 120])
+def test_mode_ends_although_a_confirmation_takes_a_long_lease(ttl: int) -> None:
+    leader = Leader()
+    leader.run(3 * LONG, "w")
+    leader.ttl_max = ttl
+    assert leader.run(ttl + 10, confirms=False).mode == LEASES_MODE
+    assert leader.run(10) == PolicyRecord(MAJORITY_MODE, 4)
+
+
 def test_node_that_cannot_confirm_the_entry_sends_the_cluster_back() -> None:
     leader = Leader()
     record = leader.run(3 * LONG, "w", confirms=False)
