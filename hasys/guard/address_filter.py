@@ -38,6 +38,8 @@ MIN_GAIN_SECONDS = 0.01
 """A refresh that gains less than this is skipped, because every grant arrives once per network."""
 MAX_ATTEMPTS = 5
 """The number of consecutive expired fuses after which the lease counts as expired."""
+POSTPONE_SECONDS = 2.0
+"""While the kernel's timers have this much time left, an extension that was always late is left to the next grant."""
 MIN_TIMEOUT_SECONDS = 0.01
 """A lease with less time left than this is not refreshed and counts as expired."""
 EGRESS_HOOK_VARIABLE = "HASYS_EGRESS_HOOK"
@@ -384,7 +386,7 @@ class AddressFilter:
             return {}
         try:
             self._run_transaction_with_deadline(
-                due, lambda ms: [o for g, t in ms.items() for o in self._renewal_operations(g, t)]
+                due, lambda ms: [o for g, t in ms.items() for o in self._renewal_operations(g, t)], may_postpone=True
             )
             return {}
         except FilterError as e:
@@ -425,7 +427,9 @@ class AddressFilter:
         }
 
     # ---- Internals
-    def _run_transaction_with_deadline(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
+    def _run_transaction_with_deadline(
+        self, until: Mapping[str, float], build: TransactionBuilder, *, may_postpone: bool = False
+    ) -> None:
         """Run a transaction whose timeouts expire by ``until``, and retry if the kernel rejects it as too late."""
         for _ in range(MAX_ATTEMPTS):
             before_fuse = self._clock()  # A pause right after the kernel has added the fuse also lets it expire.
@@ -448,6 +452,8 @@ class AddressFilter:
                     continue
                 raise self._classify_error(e, until) from None
             self._expiries.update((group, started + t) for group, t in remaining.items())
+            return
+        if may_postpone and min(self._expiries.get(group, 0.0) for group in until) > self._clock() + POSTPONE_SECONDS:
             return
         self._mark_expired(until)
         raise LeaseExpired(msg("address_filter.extend_too_late", "address filter lease not extended in time"))

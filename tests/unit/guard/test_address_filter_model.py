@@ -195,6 +195,30 @@ def test_extension_gives_up_and_blocks_when_process_is_always_late(clock: Pausin
     assert not kernel.is_live(WEB)
 
 
+def test_long_lease_outlasts_a_period_in_which_process_is_always_late(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 30)
+    expiry = kernel.expiry(WEB)
+    clock.pauses = [0.021] * 40
+    assert address_filter.extend({"web": clock.now + 31}) == {}
+    assert kernel.expiry(WEB) == expiry
+    clock.pauses = []
+    assert address_filter.extend({"web": clock.now + 31}) == {}
+    assert kernel.expiry(WEB) > expiry + 1
+    clock.now += 30
+    clock.pauses = [0.021] * 40
+    assert isinstance(address_filter.extend({"web": clock.now + 31})["web"], LeaseExpired)
+    assert not kernel.is_live(WEB)
+
+
+def test_long_lease_that_cannot_be_started_is_an_error(clock: PausingClock) -> None:
+    address_filter, _ = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 30)
+    clock.pauses = [0.021] * 40
+    with pytest.raises(LeaseExpired):
+        address_filter.hold("web", {WEB, DB}, clock.now + 30)
+
+
 def test_unfiltered_address_is_never_made_live(clock: PausingClock) -> None:
     address_filter, kernel = make_filter(clock)
     with pytest.raises(FilterError, match=pattern("address_filter.not_filtered", names="10.0.0.9")):
