@@ -453,9 +453,11 @@ class AddressFilter:
                 raise self._classify_error(e, until) from None
             self._expiries.update((group, started + t) for group, t in remaining.items())
             return
-        if may_postpone and min(self._expiries.get(group, 0.0) for group in until) > self._clock() + POSTPONE_SECONDS:
+        soon = self._clock() + POSTPONE_SECONDS
+        expired = [group for group in until if not may_postpone or self._expiries.get(group, 0.0) <= soon]
+        if not expired:
             return
-        self._mark_expired(until)
+        self._mark_expired(expired)
         raise LeaseExpired(msg("address_filter.extend_too_late", "address filter lease not extended in time"))
 
     def _mark_expired(self, groups: Iterable[str]) -> None:

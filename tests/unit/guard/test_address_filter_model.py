@@ -211,6 +211,16 @@ def test_long_lease_outlasts_a_period_in_which_process_is_always_late(clock: Pau
     assert not kernel.is_live(WEB)
 
 
+def test_long_lease_does_not_expire_with_a_short_one(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 30)
+    address_filter.hold("db", {DB}, clock.now + 1.5)
+    clock.pauses = [0.021] * 200
+    assert list(address_filter.extend({"web": clock.now + 31, "db": clock.now + 31})) == ["db"]
+    assert kernel.is_live(WEB)
+    assert not kernel.is_live(DB)
+
+
 def test_long_lease_that_cannot_be_started_is_an_error(clock: PausingClock) -> None:
     address_filter, _ = make_filter(clock)
     address_filter.hold("web", {WEB}, clock.now + 30)
