@@ -33,7 +33,7 @@ LEAD_BUDGETS = 2
 MAX_INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS = 0.5, 0.01
 """The longest interval between two checks, and the interval while a lease is about to expire under a live guard."""
 ORPHAN_SECONDS = 60.0
-"""How long this process continues after the process that started it has died."""
+"""How long this process continues beyond the current leases after the process that started it has died."""
 FENCE_TIMEOUT_SECONDS = 5.0
 """The time limit for a fence. Anything that remains, such as a hung disk, is left to the next guard."""
 _DISTANT_PAST = float("-inf")
@@ -62,18 +62,18 @@ class RestartWatchdog:
 
     def check(self) -> float:
         """Fence the groups if a lease is about to expire and no guard runs. Return the seconds until the next check."""
-        remaining = self._seconds_until_fence()
+        remaining = self.seconds_until_fence()
         if remaining > 0:
             return min(remaining, MAX_INTERVAL_SECONDS)
         with self._lock() as locked:
-            if locked and self._seconds_until_fence() <= 0:  # a guard may have run in the meantime
+            if locked and self.seconds_until_fence() <= 0:  # a guard may have run in the meantime
                 self._fence_all_groups()
         return URGENT_INTERVAL_SECONDS
 
     def _unfenced_groups(self, persistent: PersistentState) -> list[str]:
         return [group for group in persistent.held if (group, persistent.plans[group].plan.epoch) not in self._fenced]
 
-    def _seconds_until_fence(self) -> float:
+    def seconds_until_fence(self) -> float:
         """Return the seconds until this process must fence the node's groups if no guard has returned."""
         persistent = self._load()
         lease_ends, now = self._lease_ends(persistent), self._clock()
@@ -113,6 +113,8 @@ def run(config: NodeConfig) -> None:
         pass
     if sys.stdin.readline().strip() != BACK:
         deadline = time.monotonic() + ORPHAN_SECONDS
+        with suppress(StateFileCorrupt, FilterError, OSError):
+            deadline += max(0.0, watchdog.seconds_until_fence())
         while time.monotonic() < deadline:
             time.sleep(_check(watchdog))
 

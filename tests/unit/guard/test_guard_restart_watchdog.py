@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import Mock
 
+import pytest
+
+from hasys.guard import guard_restart_watchdog
 from hasys.guard.fence_plan_entries import CgroupEntry
 from hasys.guard.guard_restart_watchdog import MAX_INTERVAL_SECONDS, RestartWatchdog
 from hasys.guard.protocol import Plan
@@ -75,3 +80,16 @@ def test_fenced_group_is_not_fenced_again_when_agent_returns() -> None:
     node.run_until(105.0)
     assert node.machine.agents_killed == 1
     assert node.watchdog.check() == MAX_INTERVAL_SECONDS
+
+
+@pytest.mark.parametrize("ttl", [1, 120, 600])
+def test_orphaned_watchdog_outlasts_the_lease(monkeypatch: pytest.MonkeyPatch, ttl: int) -> None:
+    node = FakeNode()
+    node.guard_running, node.lease_end = False, node.now + ttl
+    monkeypatch.setattr(guard_restart_watchdog, "_create_watchdog", lambda config: node.watchdog)
+    monkeypatch.setattr(guard_restart_watchdog, "realtime", Mock())
+    monkeypatch.setattr(guard_restart_watchdog, "time", Mock(monotonic=lambda: node.now, sleep=node.sleep))
+    with Path("/dev/null").open() as closed_input:
+        monkeypatch.setattr("sys.stdin", closed_input)
+        guard_restart_watchdog.run(Mock())
+    assert CGROUP not in node.machine.existing
