@@ -13,6 +13,7 @@ from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.guard.state_file import StateFile, StateFileCorrupt
 from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
@@ -191,17 +192,14 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield check_directory_support(needed=replicates)
         if replicates and (owner_finding := check_file_owners(config)) is not None:
             yield owner_finding
-        yield from check_selinux(config)
-        yield from check_apparmor(config)
+        yield from _run_file_checks(config)
         yield from check_audit_log()
         yield from check_dns_names(config)
         yield from check_bgp(config)
         yield from check_fence_devices(config)
         yield from check_ocf_resources(config)
-        yield from check_application_settings(config)
         yield from check_keepalived_adoptions(config)
         yield from check_saved_virtual_ips(config)
-        yield from check_batch_space(config)
         yield from check_backups(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
@@ -216,6 +214,30 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     yield from check_arbiter(config)
     if config.me.has_store:
         yield from _check_disk(config)
+
+
+def _run_file_checks(config: NodeConfig) -> Iterable[Finding]:
+    """Yield the findings about the groups' files, unless a frozen group would block every access to them."""
+    try:
+        frozen = StateFile(config.run_dir).load().frozen
+    except StateFileCorrupt:  # Only root can read the file.
+        frozen = frozenset()
+    if frozen:
+        yield Finding(
+            WARN,
+            msg("cli_doctor.group_files", "files of the groups"),
+            msg(
+                "cli_doctor.groups_frozen",
+                "not checked while a group is frozen: {names}",
+                names=", ".join(sorted(frozen)),
+            ),
+            msg("cli_doctor.groups_frozen_advice", "see 'hasys status' for the cause"),
+        )
+        return
+    yield from check_selinux(config)
+    yield from check_apparmor(config)
+    yield from check_application_settings(config)
+    yield from check_batch_space(config)
 
 
 def _check_disk(config: NodeConfig) -> Iterable[Finding]:

@@ -221,7 +221,8 @@ def _find_watchdog_holders(device: Path) -> list[str]:
     holders = set()
     for fd_path in Path("/proc").glob("[0-9]*/fd/*"):
         with contextlib.suppress(OSError):
-            if fd_path.stat().st_rdev in device_numbers:
+            # Any other file may be in the directory of a frozen group, where stat blocks.
+            if fd_path.readlink().is_relative_to("/dev") and fd_path.stat().st_rdev in device_numbers:
                 process = fd_path.parents[1]
                 holders.add(
                     msg(
