@@ -32,7 +32,7 @@ from hasys.config.editable_keys import advise_same_settings
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, Refused, Unavailable
+from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable
 from hasys.model.terms import standard_term
 from hasys.node import paths as node_paths
 from hasys.node.creation.init_validation import check_dns_label, parse_member
@@ -519,7 +519,15 @@ async def _remove_member(
         if update_groups:
             check_no_group_stranded(name, await list_groups(client))
             await remove_from_groups(client, name, echo)
-        response = await client.remove_member(name)
+        try:
+            response = await client.remove_member(name)
+        except TimedOut:  # With long leases, the policy change that removes a third voter outlasts the call.
+            if not (await client.status()).cluster.policy_change:
+                raise
+            await wait_for_policy_change(client, timeout, echo)
+            response = api.ChangeMemberResponse(members=(await client.members()).members)
+            if any(view.name == name for view in response.members):
+                raise
         if len(response.members) > 2:
             return response, api.ClusterView()
         cluster = await wait_for_policy_change(client, timeout, echo)
