@@ -47,6 +47,6 @@ tests:
         alertname: HasysCopyBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: hasys, group: web, directory: data, node: n2}
-            exp_annotations: {summary: "The replica of data on n2 is out of sync; run 'hasys directory status'"}
+            exp_annotations: {summary: "The replica of data on n2 is out of sync; run 'hasys data status'"}
           - exp_labels: {severity: warning, job: hasys, group: web, directory: data, node: dr2}
-            exp_annotations: {summary: "The replica of data on dr2 is out of sync; run 'hasys directory status'"}
+            exp_annotations: {summary: "The replica of data on dr2 is out of sync; run 'hasys data status'"}
