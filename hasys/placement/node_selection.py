@@ -135,6 +135,16 @@ def describe_unmet_preconditions(group: Group) -> str:
     return concat(*(concat("; ", node, ": ", reason) for node, reason in unmet.items() if reason))
 
 
+def offer_manual_successor(group: Group, view: ClusterView) -> str:
+    """Return a suffix for a reason if no retry can succeed, because the latest data is on a manual-only node, or ""."""
+    if not any(record.term and record.find_obstacle(group.assignment.node) for record in group.promotions.values()):
+        return ""
+    for node in group.nodes_by_priority:
+        if (advice := explain_manual_only(node, group, view)) and not find_obstacle(node, group, view):
+            return concat("; ", node, ": ", advice)
+    return ""
+
+
 def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> list[str]:
     """Return the nodes that can take the group now and automatically, in order of preference."""
     excluded = set(without)

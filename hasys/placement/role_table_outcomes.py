@@ -320,6 +320,7 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
         return Phase.FAILED, (
             msg("placement.retry_backoff", "{cause}; no other node is left to try, retrying with backoff", cause=cause)
             + preconditions
+            + node_selection.offer_manual_successor(group, builder.view)
         )
     if not was_stable:
         _retry_on_least_failed_node(builder, name, msg("placement.backoff_elapsed", "the backoff delay has elapsed"))

@@ -73,6 +73,15 @@ def test_lost_primary_is_not_replaced_by_an_outdated_instance_unless_the_loss_is
     assert (forced.assignment.node, forced.loss_accepted_epoch) == ("n2", forced.assignment.epoch)
 
 
+@pytest.mark.parametrize(("current", "is_offered"), [(N2, True), (BOTH, False), (frozenset(), False)])
+def test_manual_only_node_is_offered_if_only_it_has_the_latest_data(current: frozenset[str], is_offered: bool) -> None:
+    group = group_with(replace(SERVING, current=current, restarted=BOTH - current))
+    first, second = group.candidates
+    group = replace(group, candidates=(first, replace(second, takeover=False)))
+    offer = node_selection.offer_manual_successor(group, make_view(group))
+    assert has_message(offer, "placement.manual_only", node="n2") == is_offered
+
+
 def test_status_names_the_nodes_that_can_be_promoted_and_the_reason_of_the_others() -> None:
     def describe(record: PromotionRecord) -> str:
         group = group_with(record)

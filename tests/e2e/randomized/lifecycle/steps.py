@@ -387,15 +387,16 @@ def _repair(world: World) -> str:
         group = next((group for group in status["groups"] if group["name"] == workload.name), None)
         if group is None:
             return f"{workload.name} does not exist"
+        advises_dr = f"hasys switchover {workload.name} --to {DR_NODE}" in group["reason"]
         if arguments := workload.repair(status):
             world.command(terminal, *arguments, timeout=400)
         elif group["stopped"]:
             world.command(terminal, "start", workload.name)
-        elif group["phase"] == "Failed":
+        elif group["phase"] == "Failed" and not advises_dr:
             world.command(terminal, "retry", workload.name)
         elif not group["active"] and cluster["home"] == DR_SITE and DR_NODE not in workload.nodes:
             world.command(terminal, "switchover", workload.name, "--to", "n1")
-        elif group["phase"] == "Blocked" and f"hasys switchover {workload.name} --to {DR_NODE}" in group["reason"]:
+        elif group["phase"] in ("Blocked", "Failed") and advises_dr:
             world.command(terminal, "switchover", workload.name, "--to", DR_NODE)
         if not runs(status, workload.name):
             return f"{workload.name} is {group['phase']}: {group['reason']}"
