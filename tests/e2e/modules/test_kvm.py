@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from hasys.lab.played import Play, missing_packages
@@ -10,6 +12,7 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip, pause
+from tests.support.lab.exclusive_resources import is_frozen
 from tests.support.lab.instrumented import Cluster
 
 GUEST_PROCESS = "qemu-system-x86_64"
@@ -39,8 +42,14 @@ def test_guest_outlives_libvirt_and_is_fenced_when_its_node_is_partitioned() -> 
         pause(OBSERVATION_SECONDS)
         assert isolated.processes(GUEST_PROCESS) == guest, "the guest was restarted together with libvirt"
         lab.partition([isolated.name], [name for name in cluster.members if name != isolated.name])
-        until(lambda: not isolated.processes(GUEST_PROCESS) or other.processes(GUEST_PROCESS), 30, "the guest to end")
+
+        def runs_isolated() -> bool:
+            return not all(is_frozen(Path(f"/proc/{pid}")) for pid in isolated.processes(GUEST_PROCESS))
+
+        until(lambda: not runs_isolated() or other.processes(GUEST_PROCESS), 30, "the guest to be frozen")
         assert not other.processes(GUEST_PROCESS), "it runs twice"
         runner.served()
         assert other.processes(GUEST_PROCESS)
-        assert not isolated.processes(GUEST_PROCESS)
+        assert not runs_isolated()
+        lab.heal()
+        until(lambda: not isolated.processes(GUEST_PROCESS), 60, "the frozen guest to end")

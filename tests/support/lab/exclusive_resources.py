@@ -134,12 +134,12 @@ class ProcessTracker:
                 if program is None:
                     continue
                 self._programs[pid] = program
-            if not _is_frozen(proc_dir / pid):
+            if not is_frozen(proc_dir / pid):
                 processes[self._programs[pid]].add((self.init, pid))  # PIDs restart from 1 at the next boot.
         return dict(processes)
 
 
-def _is_frozen(process: Path) -> bool:
+def is_frozen(process: Path) -> bool:
     """Return whether the process is in a frozen cgroup or below one. The kernel gives the path as the lab sees it."""
     path = Path(cgroup.parse_membership(_read(process / "cgroup").decode(), None))
     return any(cgroup.is_frozen(f"{_cgroup_root()}{part}") for part in (path, *path.parents))
