@@ -51,6 +51,11 @@ def test_redis_is_drained_only_without_lag_and_keeps_its_writes_after_a_recovery
         cluster.machine("n2").run("redis-cli", "set", UNREPLICATED, "1")
         for name in ("w", "n2"):
             lab.power_off(name)
+        cluster.wait(  # Until then, 'hasys recover' refuses because n2 may still be running.
+            lambda status: sum(node["state"] == "Lost" for node in status["nodes"]) == 2,
+            TIMEOUT_SECONDS,
+            "two lost members",
+        )
         print(run_on(service, "n1", "recover", "--yes", "--accept-loss"))
         service.wait_for_writes()
         for name in ("w", "n2"):
