@@ -139,6 +139,8 @@ def offer_manual_successor(group: Group, view: ClusterView) -> str:
     """Return a suffix for a reason if no retry can succeed, because the latest data is on a manual-only node, or ""."""
     if not any(record.term and record.find_obstacle(group.assignment.node) for record in group.promotions.values()):
         return ""
+    if eligible_nodes(group, view):
+        return ""
     for node in group.nodes_by_priority:
         if (advice := explain_manual_only(node, group, view)) and not find_obstacle(node, group, view):
             return concat("; ", node, ": ", advice)

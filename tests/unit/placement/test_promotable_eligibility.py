@@ -82,6 +82,13 @@ def test_manual_only_node_is_offered_if_only_it_has_the_latest_data(current: fro
     assert has_message(offer, "placement.manual_only", node="n2") == is_offered
 
 
+def test_manual_only_node_is_not_offered_while_a_retry_can_reach_another_successor() -> None:
+    group = group_with(PromotionRecord(2, "n3", current=BOTH, restarted=frozenset({"n3"})), holder="n3")
+    first, second = group.candidates
+    group = replace(group, candidates=(first, replace(second, takeover=False)))
+    assert node_selection.offer_manual_successor(group, make_view(group)) == ""
+
+
 def test_status_names_the_nodes_that_can_be_promoted_and_the_reason_of_the_others() -> None:
     def describe(record: PromotionRecord) -> str:
         group = group_with(record)
