@@ -105,7 +105,8 @@ def check_template(contact: pb.Contact) -> None:
     if template.method == "GET" and template.body.strip():
         raise Refused(msg("contact.body_with_get", "body: GET has no body; put the values into the URL, or use POST"))
     request = _Request(contact, MessageFormatter(contact).test_message("0", 0.0), next(iter(template.recipients), ""))
-    used = {*_PLACEHOLDER.findall(texts), *(("user", "secret") if template.authentication else ())}
+    used = {placeholder.partition(":")[0] for placeholder in _PLACEHOLDER.findall(texts)}
+    used.update(("user", "secret") if template.authentication else ())
     for name in ("recipient", "sender", "user", "secret"):
         if name in used and not request.values[name]:
             raise Refused(msg("contact.value_required", "{field}: required, because the request uses it", field=name))

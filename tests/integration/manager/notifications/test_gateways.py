@@ -147,6 +147,7 @@ def test_changed_request_needs_the_secret_again(gateway: Gateway, name: str) -> 
         ({"body": '{"m": {{text}} }'}, "body_not_json"),
         ({"body": '"{{txet}}"'}, "placeholder_unknown"),
         ({"body": '"{{recipient}}"'}, "value_required"),
+        ({"body": '"{{sender:11}}"'}, "value_required"),
         ({"recipients": ["0101"]}, "recipient_unused"),
         ({"url": "http://{{group}}/"}, "placeholder_in_host"),
         ({"method": "GET", "body": "{}"}, "body_with_get"),
@@ -158,6 +159,11 @@ def test_changed_request_needs_the_secret_again(gateway: Gateway, name: str) -> 
 def test_invalid_template_is_refused(gateway: Gateway, fields: dict[str, Any], code: str) -> None:
     with pytest.raises(Refused, match=pattern(f"contact.{code}")):
         gateway.contact(**fields)
+
+
+def test_recipient_may_have_a_length_limit(gateway: Gateway) -> None:
+    send(gateway.contact("/sms?to={{recipient:4}}", recipients=["010123"]), MESSAGE)
+    assert [request.path for request in gateway.requests] == ["/sms?to=0101"]
 
 
 def test_signatures_can_be_verified(gateway: Gateway) -> None:
