@@ -101,7 +101,7 @@ def render_rights() -> str:
         "| right | meaning |",
         "|---|---|",
         "| grant | The normal right, which the leader renews with the node's lease |",
-        "| oath | A [quorum override](../guides/service-down.md) that an operator has confirmed |",
+        "| override | A [quorum override](../guides/service-down.md) that an operator has confirmed |",
         "| token | The ownership token, with which the last Active of two nodes continues without quorum |",
         "| takeover | The right that one of two nodes takes when the other is unreachable |",
         "",

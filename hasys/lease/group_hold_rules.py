@@ -29,7 +29,7 @@ class HoldBasis(Enum):
 
     GRANT = "grant"
     TOKEN = "token"  # noqa: S105  # not a password
-    OVERRIDE = "oath"
+    OVERRIDE = "override"
     TAKEOVER = "takeover"
 
 

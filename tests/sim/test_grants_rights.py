@@ -69,9 +69,9 @@ def test_deviation_from_table_is_detected(
 
 def test_every_policy_defines_a_rule_for_each_of_its_rights() -> None:
     assert {policy: {right.value for right in rules} for policy, rules in RULES_BY_POLICY.items()} == {
-        "": {"grant", "oath"},
-        "safe": {"grant", "oath", "token"},
-        "alone-allowed": {"grant", "oath", "token", "takeover"},
-        "arbiter": {"grant", "oath", "token", "takeover"},
-        "gateway": {"grant", "oath", "token", "takeover"},
+        "": {"grant", "override"},
+        "safe": {"grant", "override", "token"},
+        "alone-allowed": {"grant", "override", "token", "takeover"},
+        "arbiter": {"grant", "override", "token", "takeover"},
+        "gateway": {"grant", "override", "token", "takeover"},
     }
