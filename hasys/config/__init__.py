@@ -7,6 +7,7 @@ such as timings and placement, is a replicated object.
 from __future__ import annotations
 
 import ipaddress
+import math
 import re
 from collections.abc import Iterable
 from pathlib import Path
@@ -133,6 +134,11 @@ class WatchdogConfig:
     """The seconds without a keep-alive after which the machine is reset. The driver may choose a different value."""
     driver: str = ""
     """The kernel module that the guard loads if the device is missing, because nothing else loads it after a boot."""
+
+
+def default_watchdog_timeout(ttl: float) -> int:
+    """Return the seconds of a watchdog's timeout that node.yaml omits. ``ttl`` is the lease that node.yaml gives."""
+    return max(WatchdogConfig().timeout, math.ceil(2 * ttl))
 
 
 @value_class

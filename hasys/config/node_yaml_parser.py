@@ -32,6 +32,7 @@ from hasys.config import (
     NodeCommand,
     NodeConfig,
     WatchdogConfig,
+    default_watchdog_timeout,
     router_address_error,
 )
 from hasys.config.arbiter import ArbiterLocation, parse_location
@@ -508,7 +509,7 @@ class _ConfigParser:
                 ),
             )
         shortest = math.ceil(2 * ttl)
-        timeout = self.seconds(raw, "watchdog", "timeout", f"{max(10, shortest)}s")
+        timeout = self.seconds(raw, "watchdog", "timeout", f"{default_watchdog_timeout(ttl)}s")
         if timeout != int(timeout) or not 2 * ttl <= timeout <= 600:
             least = msg(
                 "node_config.watchdog_minimum", "{seconds}s (twice the lease TTL of this profile)", seconds=shortest

@@ -10,7 +10,7 @@ from contextlib import suppress
 from hasys.api.schema.node_steps import settings_steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.api.schema.node_steps.settings_steps import SettingsReport
-from hasys.config import NodeConfig, editable_keys, endpoint
+from hasys.config import NodeConfig, default_watchdog_timeout, editable_keys, endpoint
 from hasys.config.node_yaml_parser import parse, read_yaml
 from hasys.config.yaml_editing import edit_yaml
 from hasys.model.coded_messages import msg
@@ -80,7 +80,9 @@ def change(
 
 
 def _list(config: NodeConfig, text: str) -> list[Setting]:
-    return editable_keys.list_settings(read_yaml(text), is_witness=not config.me.runs_groups)
+    settings = editable_keys.list_settings(read_yaml(text), is_witness=not config.me.runs_groups)
+    timeout = Setting("watchdog.timeout", f"{default_watchdog_timeout(config.initial_cluster_timing().ttl)}s", True)
+    return [timeout if item.key == timeout.key and item.is_default else item for item in settings]
 
 
 def _compare(config: NodeConfig, old: str, new: str) -> tuple[SettingChange, ...]:

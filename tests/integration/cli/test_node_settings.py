@@ -15,6 +15,7 @@ from hasys.config import NodeConfig, editable_keys, reloading
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.config.yaml_editing import edit_yaml
 from hasys.model.errors import Refused
+from hasys.model.setting_changes import Setting
 from hasys.node.installation.systemd_unit_installer import render_units
 from hasys.node.settings.change import PREVIOUS_FILE, change
 from hasys.util.role_lock import RoleLock
@@ -51,6 +52,17 @@ def config(hasys: Run, tmp_path: Path) -> NodeConfig:
 )
 def test_edit_keeps_comments_and_layout(before: str, values: dict[str, str | None], after: str) -> None:
     assert edit_yaml(before, editable_keys.with_values(read_yaml(before), values)) == after
+
+
+def test_default_timeout_of_the_watchdog_follows_a_long_lease(hasys: Run, tmp_path: Path) -> None:
+    members = ("--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13")
+    detection = ("--heartbeat-interval", "1s", "--heartbeat-misses", "20")
+    assert hasys("init", "--cluster", "c", *members, *detection, "--out", tmp_path / "c").exit_code == 0
+    path = tmp_path / "c/n1/node.yaml"
+    listed = change(load(path), {}, dry_run=True).settings
+    path.write_text(f"{path.read_text()}watchdog: {{mode: auto}}\n")
+    assert (timeout := load(path).watchdog.timeout) > 10
+    assert Setting("watchdog.timeout", f"{timeout}s", True) in listed
 
 
 def test_listed_defaults_are_those_of_the_parser_and_unset_restores_the_file(config: NodeConfig) -> None:

@@ -18,14 +18,14 @@ from tests.support.messages import pattern
 @pytest.mark.parametrize(
     ("ttl", "mode", "timeout", "change", "is_refused"),
     [
-        (20, "off", "", "watchdog.mode=auto", True),
+        (20, "off", "10s", "watchdog.mode=auto", True),
         (20, "auto", "1m", "watchdog.timeout=39s", True),
-        (20, "auto", "1m", "watchdog.timeout=", True),
-        (20, "auto", "", "watchdog.timeout=40s", False),
+        (20, "auto", "1m", "watchdog.timeout=10s", True),
+        (20, "auto", "10s", "watchdog.timeout=40s", False),
         (20, "off", "1m", "watchdog.mode=auto", False),
-        (20, "auto", "", "watchdog.mode=off", False),
-        (20, "auto", "", "autoRestart=false", False),
-        (5, "off", "", "watchdog.mode=auto", False),
+        (20, "auto", "10s", "watchdog.mode=off", False),
+        (20, "auto", "10s", "autoRestart=false", False),
+        (5, "off", "10s", "watchdog.mode=auto", False),
     ],
 )
 def test_timeout_must_be_twice_the_present_lease(
@@ -39,6 +39,6 @@ def test_timeout_must_be_twice_the_present_lease(
     members.call.side_effect = [SettingsReport(changes=(SettingChange(key, "", value),)), SettingsReport(settings)]
     monkeypatch.setattr(cluster_targets, "_Members", lambda: members)
     options = Mock(confirm=Mock(return_value=False))
-    with pytest.raises(Refused, match=pattern("detection.watchdog_too_short")) if is_refused else nullcontext():
+    with pytest.raises(Refused, match=pattern("node_settings.watchdog_too_short")) if is_refused else nullcontext():
         cluster_targets.change("n1", {key: value or None}, options)
     assert options.confirm.called != is_refused

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections.abc import Mapping
 from dataclasses import replace
@@ -18,7 +19,7 @@ from hasys.cli.commands.config import cluster_settings
 from hasys.cli.commands.config.cluster_settings import TARGET as CLUSTER
 from hasys.cli.commands.config.dialog import ChangeOptions
 from hasys.cli.output_translation import warn
-from hasys.config import NodeConfig, WatchdogConfig, editable_keys
+from hasys.config import NodeConfig, editable_keys
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
@@ -213,10 +214,17 @@ def _check_planned_watchdogs(members: _Members, planned: Mapping[str, tuple[Sett
     for name, changes in planned.items():
         if new := {each.key: each.new for each in changes if each.key in ("watchdog.mode", "watchdog.timeout")}:
             values = {setting.key: setting.value for setting in members.call(name, {}).settings} | new
-            text = values["watchdog.timeout"]
-            timeout = seconds(parse_duration(text)) if text else WatchdogConfig().timeout
-            if values["watchdog.mode"] != "off" and (problem := explain_short_watchdog(name, timeout, ttl)):
-                raise Refused(problem)
+            timeout = seconds(parse_duration(values["watchdog.timeout"]))
+            if values["watchdog.mode"] != "off" and explain_short_watchdog(name, timeout, ttl):
+                raise Refused(
+                    msg(
+                        "node_settings.watchdog_too_short",
+                        "the watchdog of {node} needs a timeout of at least twice the lease, or a network "
+                        "interruption could reset the node; set watchdog.timeout={seconds}s in the same command",
+                        node=name,
+                        seconds=math.ceil(2 * ttl),
+                    )
+                )
 
 
 async def _check_watchdogs(client: Client) -> list[str]:
