@@ -85,6 +85,39 @@ def test_answer_changes_the_objects_of_the_module(cluster: SimulatedCluster) -> 
     assert "3307" in show(cluster, "db/db-answers")["script.command"]
 
 
+def test_answer_keeps_what_was_edited_or_deleted_by_other_means(cluster: SimulatedCluster) -> None:
+    def edit(name: str, old: str, new: str) -> None:
+        manifest = run(cluster, f"config get {name} -o yaml")
+        assert old in manifest
+        Path("m.yaml").write_text(manifest.replace(old, new))
+        run(cluster, "apply m.yaml --yes")
+
+    edit("Group/db", "stopTimeout: 2m", "stopTimeout: 7m")
+    edit("Monitor/db-answers", "timeout: 10s", "timeout: 30s")
+    result = json.loads(run(cluster, "config set db port=3307 -o json"))
+    assert [change["key"] for change in result["changes"]] == ["port", "Monitor/db-answers script.command"]
+    assert (show(cluster, "db")["failover.stopTimeout"], show(cluster, "db-answers")["timeout"]) == ("7m", "30s")
+
+    edit("Monitor/db-answers", "3307", "3309")
+    assert has_message(run(cluster, "config set db port=3308"), "config.override_kept")
+    assert "3309" in show(cluster, "db-answers")["script.command"]
+
+    run(cluster, "config delete monitor db-answers -g db")
+    before = stored(cluster)
+    run(cluster, "config set db port=3306")
+    assert stored(cluster).keys() == before.keys()
+
+
+def test_answer_asks_before_it_upgrades_the_module(cluster: SimulatedCluster) -> None:
+    manifest = json.loads(run(cluster, "config get Group/db -o json"))
+    manifest["spec"]["module"]["version"] = "1"
+    Path("m.json").write_text(json.dumps(manifest))
+    run(cluster, "apply m.json --yes")
+    result = json.loads(run(cluster, "config set db port=3307 --dry-run -o json"))
+    assert result["disruptive"]
+    assert has_message("\n".join(result["effects"]), "config.effect_module_upgrade")
+
+
 def test_address_changes_wherever_it_is_named_and_survives_an_upgrade(cluster: SimulatedCluster) -> None:
     apply(cluster, "Monitor", "name: page, group: db", f"http: {{url: 'http://{OLD}:80/'}}")
     apply(cluster, "Group", "name: shop", "nodes: [{name: n1}]")
@@ -150,6 +183,8 @@ def test_restart_names_its_programs_and_needs_an_upgraded_cluster(
 ) -> None:
     assert has_message(run(cluster, "restart db mariadb --dry-run"), "restart.effect", names="db-server")
     assert "'db-server'" in cluster.run("restart", "db", "db-sever").terminal.getvalue()
+    for empty in ("", "app/"):  # A script's variable may be empty.
+        assert has_message(cluster.run("restart", "db", empty).terminal.getvalue(), "placement.resource_not_found")
     assert has_message(cluster.run("restart", "db", "db-data").terminal.getvalue(), "restart.not_a_program")
     monkeypatch.setattr("hasys.model.cluster_level.ONLINE_SETTINGS", cluster.machine.cluster_level + 1)
     assert has_message(cluster.run("restart", "db", "--yes").terminal.getvalue(), "feature.restart_in_place")

@@ -6,7 +6,7 @@ import asyncio
 import shlex
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of
@@ -20,7 +20,7 @@ from hasys.modules.site_addresses import add_site_addresses
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import preflight, rollback, upgrade
-from hasys.workflows.installation.overrides import keep_overrides
+from hasys.workflows.installation.overrides import keep_edits, keep_overrides
 from hasys.workflows.installation.rollback import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
 from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.manifests.apply import apply_manifests
@@ -145,13 +145,15 @@ async def plan_install(
     is_upgrade: bool = False,
     manifest_only: bool = False,
     is_provisional: bool = False,
+    keeps_edits: bool = False,
     on_progress: ProgressCallback = ignore_progress,
 ) -> InstallPlan:
     """Check the servers and render the manifest, without changing anything. Raises :class:`Refused`.
 
     ``values`` holds a value for every parameter whose condition is met, and the first of ``nodes`` has the service's
     data. With ``manifest_only``, a plan that needs more than its manifest and its steps is refused. With
-    ``is_provisional``, only the first node is checked, because the others have yet to be prepared.
+    ``is_provisional``, only the first node is checked, because the others have yet to be prepared. With
+    ``keeps_edits``, an upgrade keeps everything that differs from what the module defines for the saved values.
     """
     values = dict(values)
     addresses = await _resolve_addresses(cluster, definition, values, nodes, site_addresses)
@@ -190,6 +192,11 @@ async def plan_install(
     if stored is None:
         return InstallPlan(definition, nodes, values, text, addresses, volume, steps, False, warnings)
     merged = upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored)
+    if keeps_edits:
+        text = _render(definition, record | stored.values, group, nodes, addresses)
+        unedited = upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored).objects
+        objects, notes = keep_edits(merged.objects, unedited, stored.group, stored.members)
+        merged, warnings = replace(merged, objects=objects), [*warnings, *notes]
     warnings += keep_overrides(merged.objects, stored.group, stored.members)
     await upgrade.check_changed_monitors(cluster, merged.objects, stored)
     text = "---\n".join(to_yaml(obj, status=False) for obj in merged.objects)

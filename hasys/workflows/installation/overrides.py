@@ -1,4 +1,4 @@
-"""The fields of a module's objects that ``hasys config set`` has changed, and that an upgrade therefore keeps."""
+"""Keep the fields of a module's objects that the user has changed, when the module is rendered again."""
 
 from __future__ import annotations
 
@@ -38,13 +38,36 @@ def keep_overrides(objects: Sequence[pb.Object], group: pb.Group, members: Mappi
             with suppress(Refused):  # The key names a node that has left the group.
                 field_paths.copy_field(stored, obj, key)
             if field_paths.list_changes(rendered, obj):
-                notes.append(
-                    msg(
-                        "config.override_kept",
-                        "{ref} keeps the {key} that you have set; for the module's value, run "
-                        "'hasys config unset {ref} {key}'",
-                        ref=ref,
-                        key=key,
-                    )
-                )
+                notes.append(_describe_kept(ref, key))
     return notes
+
+
+def keep_edits(
+    objects: Sequence[pb.Object], unedited: Sequence[pb.Object], group: pb.Group, members: Mapping[Ref, pb.Object]
+) -> tuple[list[pb.Object], list[str]]:
+    """Return ``objects`` with every difference between ``unedited`` and the stored group, whether recorded or not.
+
+    ``unedited`` is the module's result for the saved values. Also returns a note for each edit that hides a new value.
+    """
+    bases, result, notes = {ref_of(obj): obj for obj in unedited}, [], []
+    for obj in map(copy_object, objects):
+        ref = ref_of(obj)
+        if (base := bases.get(ref)) is not None:
+            if (stored := pb.Object(group=group) if obj.HasField("group") else members.get(ref)) is None:
+                continue  # The user has deleted it.
+            affected = {change.key for change in field_paths.list_changes(base, obj)}
+            for key in (change.key for change in field_paths.list_changes(base, stored)):
+                if not key.startswith("module."):
+                    field_paths.copy_field(stored, obj, key)
+                    notes += [_describe_kept(ref, key)] if key in affected else []
+        result.append(obj)
+    return result, notes
+
+
+def _describe_kept(ref: Ref, key: str) -> str:
+    return msg(
+        "config.override_kept",
+        "{ref} keeps the {key} that you have set; for the module's value, run 'hasys config unset {ref} {key}'",
+        ref=ref,
+        key=key,
+    )

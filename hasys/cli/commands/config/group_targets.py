@@ -13,10 +13,10 @@ from contextlib import redirect_stdout, suppress
 
 from hasys.api.schema import field_paths
 from hasys.api.schema.errors import Denied
-from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of
 from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.redaction import HIDDEN
-from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.cluster_connection import ClusterClient, run_even_alone, run_with_client
 from hasys.cli.commands.config.dialog import ChangeOptions
 from hasys.cli.commands.module import parameters
 from hasys.cli.commands.module.plan_summary import describe_upgrade_restart
@@ -47,7 +47,7 @@ _SECRET_KEY = re.compile(r"(pass(wd|word|phrase)?|secret|token)$", re.IGNORECASE
 
 def show(ref: Ref) -> tuple[list[Setting], list[str]]:
     """Return the settings of an object, and the members of a group."""
-    objects = run_with_client(lambda cluster: _fetch(cluster, ref))
+    objects = run_even_alone(lambda cluster: _list_objects(cluster, ref))
     obj, settings = _require(objects, ref), {}
     if ref.kind == "Group":
         settings = {key: Setting(key, _conceal(key, value)) for key, value in _read_answers(obj.group).items()}
@@ -90,6 +90,15 @@ async def _fetch(cluster: ClusterClient, ref: Ref) -> Objects:
     if group := ref.name if ref.kind == "Group" else ref.group:
         return await address.fetch_objects(cluster, group)
     return await fetch_stored_objects(cluster, [ref])
+
+
+async def _list_objects(cluster: ClusterClient, ref: Ref) -> Objects:
+    """Like :func:`_fetch`, but only with lists, which the agent of a node without a majority answers too."""
+    if not (group := ref.name if ref.kind == "Group" else ref.group):
+        return await fetch_stored_objects(cluster, [ref])
+    wanted = [Ref("Group", "", group), *(Ref(kind, group, "") for kind in MEMBER_KINDS)]
+    objects = await fetch_stored_objects(cluster, wanted)
+    return {key: obj for key, obj in objects.items() if (key.group or key.name) == group}
 
 
 def _require(objects: Objects, ref: Ref) -> pb.Object:
@@ -179,10 +188,13 @@ def _change_answers(
     with redirect_stdout(sys.stderr):  # The notes about detected values must not precede the JSON.
         answers = parameters.resolve_values(definition, explicit, saved, name, interactive=False)
 
+    # The template of an earlier version is gone, so its values cannot be told from the user's.
+    is_current = group.spec.module.version == definition.version
+
     async def prepare(cluster: ClusterClient) -> modules.InstallPlan:
         sites = saved.get(modules.SITE_ADDRESS_KEY, "").split()
         plan = await modules.plan_install(
-            cluster, definition, name, nodes, answers, site_addresses=sites, is_upgrade=True
+            cluster, definition, name, nodes, answers, site_addresses=sites, is_upgrade=True, keeps_edits=is_current
         )
         await modules.validate_plan(cluster, plan, options.timeout)
         return plan
@@ -194,7 +206,16 @@ def _change_answers(
     changes = _list_changes(Ref("Group", "", name), objects, new)
     changes += (SettingChange(ref.kind, ref.name, "") for ref in plan.obsolete)
     disruptions = describe_upgrade_restart(plan, name) or describe_disruptions(group, objects, new)
-    if options.confirm(name, changes, [*(disruptions or [NO_RESTART]), *plan.warnings], disruptive=bool(disruptions)):
+    effects = [*(disruptions or [NO_RESTART]), *plan.warnings]
+    if not is_current:
+        effects.append(
+            msg(
+                "config.effect_module_upgrade",
+                "This also upgrades the module {module}, which resets the settings that it defines, as listed above.",
+                module=module,
+            )
+        )
+    if options.confirm(name, changes, effects, disruptive=bool(disruptions) or not is_current):
         run_with_client(lambda cluster: modules.execute_install(cluster, plan, options.timeout, on_warning=warn))
         options.done(name)
 
