@@ -90,6 +90,8 @@ def test_survivor_switches_off_a_bad_check(env: ChangingCluster) -> None:
         print(cluster.machine("n1").run(*cluster.command(*arguments), timeout=120))
 
     run("config", "set", "n1", "lastResort=none")  # The node's own settings need no majority.
+    for target, expected in (((), "lastResort"), (("shop",), "Monitor/bad"), (("monitor/bad",), "Failover")):
+        assert expected in cluster.machine("n1").run(*cluster.command("config", "show", *target), timeout=120)
     switch_off = ("config", "set", "monitor/bad", "action=Alert")
     for command in (switch_off, ("maintenance", "on", "shop"), LENGTHEN):
         refusal = cluster.on_node("n1", *command).stderr

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 import click
 from rich.text import Text
 
 from hasys.api.schema.kinds import KINDS, MEMBER_KINDS, Ref, find_kind, ref_of
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
-from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
+from hasys.cli.cluster_connection import ClusterClient, run_even_alone, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.commands.config import cluster_targets, group_targets
 from hasys.cli.commands.config.dialog import ChangeOptions, abridge
@@ -52,7 +53,7 @@ def show(target: str, keys: Sequence[str], group: str, output: str) -> None:
     value with 'hasys config set'.
     """
     name = target or _CLUSTER
-    found = _resolve(name, group)
+    found = _resolve(name, group, is_read_only=True) if target else _CLUSTER
     settings, related = group_targets.show(found) if isinstance(found, Ref) else (cluster_targets.show(found), [])
     for key in keys:
         if not any(_is_within(setting.key, key) for setting in settings):
@@ -69,8 +70,9 @@ def show(target: str, keys: Sequence[str], group: str, output: str) -> None:
         for item, value in zip(settings, values, strict=True)
     ]
     print_table(("KEY", "VALUE"), rows)
-    if not target:
-        related = [ref.name for ref in run_with_client(lambda cluster: _list(cluster, ("Group", "Node")))]
+    if not target and not keys:
+        with suppress(Unavailable):  # The list is only a hint, and the settings above need no majority.
+            related = [ref.name for ref in run_even_alone(lambda cluster: _list(cluster, ("Group", "Node")))]
     if related and not keys:
         print_message(
             msg("config.related_targets", "These have settings of their own: {names}", names=", ".join(related))
@@ -134,14 +136,16 @@ def _change(target: str, group: str, values: Mapping[str, str | None], options: 
         cluster_targets.change(found, values, options)
 
 
-def _resolve(target: str, group: str) -> Ref | str:
+def _resolve(target: str, group: str, *, is_read_only: bool = False) -> Ref | str:
     """Return the object that a target names, or else ``cluster`` or the name of a node."""
     try:
         ref = run_with_client(lambda cluster: _find(cluster, target, group))
     except Unavailable:
         if cluster_targets.is_target(target):
             return target
-        raise
+        if not is_read_only:
+            raise
+        ref = run_even_alone(lambda cluster: _find(cluster, target, group))
     if ref.kind in ("Cluster", "Node"):
         return _CLUSTER if ref.kind == "Cluster" else str(ref) if ref.name == _CLUSTER else ref.name
     if not KINDS[ref.kind].user_writable:
