@@ -203,7 +203,7 @@ def test_apply_on_a_terminal_can_be_cancelled_but_needs_no_answer(
     assert saved.stat().st_mode & 0o777 == 0o600
     run(cluster, f"apply {saved}")
     assert stored(cluster) == before
-    monkeypatch.setattr("hasys.util.waiting.clock.sleep", Mock(side_effect=KeyboardInterrupt))
+    cluster.patch.setattr("hasys.util.waiting.clock.sleep", Mock(side_effect=KeyboardInterrupt))
     assert cluster.run("apply", "m.yaml").exit_status != 0
     assert stored(cluster) == before
     run(cluster, "apply m.yaml --yes")
