@@ -130,11 +130,14 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
     ],
     "Commands": [
         (
-            "Default `--timeout` of `hasys run`, after which the command is killed",
+            "Default `--timeout` of `hasys node exec`, after which the command is killed",
             format_seconds(delegated_operations.DEFAULT_TIMEOUT_SECONDS),
         ),
         ("Maximum concurrent commands per node", str(delegated_operations.MAX_CONCURRENT)),
-        ("End of a command's output that `hasys history` retains", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
+        (
+            "End of a command's output that `hasys events --history` retains",
+            format_bytes(agent_reports.MAX_OUTPUT_CHARS),
+        ),
         ("Maximum reply of a node to one step of a hasys command", format_bytes(replies.MAX_REPLY_BYTES)),
         ("Poll interval of `hasys command-files`", format_seconds(file_triggered_operation_runner.POLL_SECONDS)),
         ("Time for which groups survive a planned restart of the agent", format_seconds(agent_restart.GRACE_SECONDS)),
