@@ -46,7 +46,7 @@ def run_seeds(simulation_class: type[LeaseSimulation], components: Components) -
         (
             OverrideSimulation,
             holder_with_rule(LeaseHolder, HoldBasis.OVERRIDE, on_expiry=ExpiryAction.BLOCK),
-            "the oath of .* ended without a fence",
+            "the override of .* ended without a fence",
         ),
         (
             ArbiterSimulation,
