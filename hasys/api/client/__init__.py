@@ -21,8 +21,9 @@ from hasys.api.client.manager_enrollment import join_manager, keep_servers
 from hasys.api.client.resumable_watch import WatchMerger
 from hasys.api.client.rpc_caller import ServerPool
 from hasys.api.client.status_delta_merger import StatusMerger
+from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.event_filter import compile_filter
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -115,7 +116,8 @@ class Client(ServerPool):
         """List the objects of a kind that belong to a group and have all of the ``labels``.
 
         An empty ``kind`` or ``group`` matches everything, and ``events`` filters the events. With ``stale``, the server
-        responds from its local state, which needs neither a leader nor quorum.
+        responds from its local state, which needs neither a leader nor quorum. A server that is too old for a kind of
+        resource has none.
         """
         request = api_pb2.ListRequest(
             kind=kind,
@@ -125,7 +127,12 @@ class Client(ServerPool):
             events=events,
             labels=labels,
         )
-        return await self.call("/hasys.v1.Resources/List", request, api_pb2.ListResponse, timeout)
+        try:
+            return await self.call("/hasys.v1.Resources/List", request, api_pb2.ListResponse, timeout)
+        except UnknownKind:
+            if kind not in MEMBER_KINDS:
+                raise
+            return api_pb2.ListResponse()
 
     async def delete(self, ref: Ref, *, version: int = 0, timeout: float = TIMEOUT) -> api_pb2.DeleteResponse:
         """Request the deletion of an object, only at ``version`` if that is given.
@@ -214,24 +221,40 @@ class Client(ServerPool):
         if events is not None:
             event_filter.CopyFrom(events)
         merger = WatchMerger(compile_filter(event_filter), labels)  # an older leader ignores the filter
+        omitted: set[str] = set()  # The kinds of resources for which the present server is too old.
+        is_retry = False
 
         def request() -> api_pb2.WatchRequest:
+            nonlocal is_retry
+            if not is_retry:  # The stream has broken, perhaps for the upgrade of that server.
+                omitted.clear()
+            is_retry = False
             if merger.version == 0:
                 merger.relist()
                 event_filter.after = merger.cursor or event_filter.after  # skip events that were already delivered
             request_filter = event_filter if event_filter.ListFields() else None
+            wanted = [kind for kind in kinds if kind not in omitted]
             return api_pb2.WatchRequest(
-                kinds=kinds, group=group, events=request_filter, labels=labels, node=node, **{"from": merger.version}
+                kinds=wanted, group=group, events=request_filter, labels=labels, node=node, **{"from": merger.version}
             )
 
-        responses = self.follow(
-            "/hasys.v1.Resources/Watch", request, api_pb2.WatchResponse, relist=merger.relist, on_open=merger.on_open
-        )
-        async with aclosing(responses):
-            async for response in responses:
-                merged = merger.merge(response)
-                if merged.changes or merged.missed_events:
-                    yield merged
+        while True:
+            responses = self.follow(
+                "/hasys.v1.Resources/Watch", request, api_pb2.WatchResponse, merger.relist, on_open=merger.on_open
+            )
+            try:
+                async with aclosing(responses):
+                    async for response in responses:
+                        merged = merger.merge(response)
+                        if merged.changes or merged.missed_events:
+                            yield merged
+                return
+            except UnknownKind as error:
+                remaining = set(kinds) - omitted
+                if error.kind not in MEMBER_KINDS or not remaining > {error.kind}:  # No kinds would mean all.
+                    raise
+                omitted.add(error.kind)
+                is_retry = True
 
     # ------------------------------------------------------------ Operations and Status
     async def create_operation(self, spec: pb.OperationSpec, *, timeout: float = TIMEOUT) -> pb.Operation:
