@@ -11,6 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase, ResourceState
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
+from hasys.placement.maintenance import explain_maintenance
 
 _HELD_PHASES = (Phase.RUNNING, Phase.DEGRADED, Phase.FAILED, Phase.BLOCKED)
 
@@ -36,6 +37,8 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
         )
     if find_running(group, builder.view) is not None:
         return msg("restart.in_progress", "{group} is already restarting", group=op.group)
+    if cause := explain_maintenance(group, builder.view):
+        return msg("restart.in_maintenance", "{cause}; end that with 'hasys maintenance off' first", cause=cause)
     builder.start_operation(op, group.assignment.epoch)
     return ""
 

@@ -30,8 +30,14 @@ def explain_node_maintenance(name: str, view: ClusterView) -> str:
 
 
 def set_mode(builder: DecisionBuilder, op: Operation) -> str:
-    """Start or end the maintenance mode of the operation's group or node. This is never refused."""
+    """Start or end the maintenance mode of the operation's group or node, or return why it cannot start yet."""
     is_on = op.type is OperationType.START_MAINTENANCE
+    if is_on and (restarting := _find_restarting_group(op, builder.view)):
+        return msg(
+            "maintenance.restart_in_progress",
+            "{group} is restarting, and its programs will start again; repeat this command when the restart has ended",
+            group=restarting,
+        )
     requester = msg("maintenance.requested_by", "requested by {actor}", actor=op.actor)
     cause = requester + (concat(": ", op.reason) if op.reason else "")
     stored = cause if is_on else ""
@@ -51,6 +57,15 @@ def set_mode(builder: DecisionBuilder, op: Operation) -> str:
             reason = "NodeMaintenanceStarted" if is_on else "NodeMaintenanceEnded"
             builder.add_node_event(op.node, reason, actor=op.actor, cause=cause)
     builder.finish_operation(op, True, message)
+    return ""
+
+
+def _find_restarting_group(op: Operation, view: ClusterView) -> str:
+    """Return a group of the operation's target that restarts in place, or ""."""
+    for other in view.operations:
+        is_restart = other.type is OperationType.RESTART and other.executor and other.record.is_running
+        if is_restart and (other.group == op.group if op.group else other.executor == op.node):
+            return other.group
     return ""
 
 

@@ -17,6 +17,7 @@ from hasys.model.placement_records import (
     ResourceState,
 )
 from hasys.model.timing import PROFILES
+from tests.support.messages import has_message
 from tests.support.placement.builders import make_node
 from tests.support.placement.decisions import DecisionSummary, decide
 
@@ -25,9 +26,10 @@ PENDING = Operation("restart", OperationType.RESTART, "web", executor="n1", sinc
 RUNNING = replace(PENDING, record=OperationRecord(OperationState.RUNNING, 3))
 
 
-def decide_with(phase: Phase, state: ResourceState, *operations: Operation) -> DecisionSummary:
+def decide_with(phase: Phase, state: ResourceState, *operations: Operation, maintenance: str = "") -> DecisionSummary:
     resources = (Resource("Application", "app", "n1", 3, state),)
-    web = Group("web", (Candidate("n1", 100),), resources=resources, record=GroupRecord(Assignment("n1", 3), phase))
+    record = GroupRecord(Assignment("n1", 3), phase, maintenance=maintenance)
+    web = Group("web", (Candidate("n1", 100),), resources=resources, record=record)
     nodes = {"n1": make_node("n1", NOW, state=NodeState.READY)}
     view = ClusterView(PROFILES["default"], 0, 0, NOW, 0, nodes=nodes, groups={"web": web}, operations=operations)
     return decide(view, NOW)
@@ -63,3 +65,19 @@ def test_restart_of_a_failed_group_retries_it() -> None:
     decision = decide_with(Phase.FAILED, ResourceState.FAILED, replace(PENDING, executor=""))
     assert decision.operations["restart"].state is OperationState.RUNNING
     assert "Retrying" in reasons(decision)
+
+
+@pytest.mark.parametrize("target", [{"group": "web"}, {"node": "n1"}])
+def test_maintenance_does_not_begin_while_a_restart_will_still_start_programs(target: dict[str, str]) -> None:
+    request = Operation("work", OperationType.START_MAINTENANCE, **target)
+    refused = decide_with(Phase.DEGRADED, ResourceState.STOPPING, RUNNING, request).operations["work"]
+    assert refused.state is OperationState.FAILED
+    assert has_message(refused.message, "maintenance.restart_in_progress", group="web")
+    accepted = decide_with(Phase.RUNNING, ResourceState.RUNNING, request).operations["work"]
+    assert accepted.state is OperationState.SUCCEEDED
+
+
+def test_restart_is_refused_in_maintenance() -> None:
+    refused = decide_with(Phase.RUNNING, ResourceState.RUNNING, PENDING, maintenance="work").operations["restart"]
+    assert refused.state is OperationState.FAILED
+    assert has_message(refused.message, "restart.in_maintenance")
