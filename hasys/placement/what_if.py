@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation, OperationType
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
-from hasys.model.placement_records import OperationRecord, OperationState, Phase
+from hasys.model.placement_records import NodeState, OperationRecord, OperationState, Phase
 from hasys.placement import database_eligibility, group_rules, node_selection, replicated_data, rule_enforcement
 from hasys.placement import group_dependencies as dependencies
 from hasys.placement.decide import evaluate_placement
@@ -24,7 +24,7 @@ from hasys.placement.group_redundancy_check import (
     predict_anchor_failover,
     voting_members,
 )
-from hasys.placement.node_conditions import condition_of, discovery_deadline, with_node_unreachable
+from hasys.placement.node_conditions import condition_of, discovery_deadline, has_recent_contact, with_node_unreachable
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 from hasys.placement.role_table_outcomes import explain_no_automatic_move
 
@@ -48,6 +48,15 @@ class Prediction:
 def predictions_reliable_at(view: ClusterView) -> float:
     """Return the time by which a new leader has heard from every reachable node. It declares none lost before."""
     return max(discovery_deadline(view), view.silent_since + view.timing.suspicion_timeout)
+
+
+def skip_discovery(view: ClusterView) -> ClusterView | None:
+    """Return the view of a new leader as if its predictions were reliable now, or None if it still awaits a node."""
+    nodes = (node for node in view.nodes.values() if node.runs_groups and node.record.state is not NodeState.LOST)
+    if not all(has_recent_contact(node, view) for node in nodes):
+        return None
+    shift = max(0.0, predictions_reliable_at(view) - view.now) + 1  # The second exceeds any rounding error.
+    return replace(view, leader_since=view.leader_since - shift, silent_since=view.silent_since - shift)
 
 
 def predict_operation(operation: Operation, view: ClusterView) -> tuple[OperationRecord, Mapping[str, Prediction]]:

@@ -29,6 +29,8 @@ _EventT = TypeVar("_EventT")
 _ResultT = TypeVar("_ResultT")
 _MOVE, _FAILOVER = "MoveStarted", "FailoverStarted"
 """The event reasons that start a graceful move and a forced one."""
+_SETTLE_SECONDS = 2.0
+"""How long a new leader collects the reports of the nodes that have contacted it, before it predicts anything."""
 
 
 class WhatIfService:
@@ -94,7 +96,10 @@ class WhatIfService:
                 raise Unavailable(msg("api.not_leader", "this server is no longer the leader: try again"))
             if (wait := what_if.predictions_reliable_at(view) - view.now) <= 0:
                 return view
-            await asyncio.sleep(wait)
+            # With a long detection time, the whole wait would outlast the call.
+            if view.now > view.leader_since + _SETTLE_SECONDS and (settled := what_if.skip_discovery(view)):
+                return settled
+            await asyncio.sleep(min(wait, _SETTLE_SECONDS / 4))
 
     async def _simulate(
         self, simulate: Callable[[_EventT, ClusterView], _ResultT], event: _EventT, view: ClusterView

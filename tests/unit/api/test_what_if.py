@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -11,7 +12,9 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.what_if_service import WhatIfService, last_move_durations, last_start_durations
+from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import NotFound
+from hasys.model.timing import PROFILES
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import api_pb2 as api
@@ -132,3 +135,18 @@ async def test_last_start_is_the_first_running_event_of_the_newest_epoch() -> No
         event("GroupRunning", 2, 300), event("GroupRunning", 1, 0, "db"),
     ]  # fmt: skip
     assert last_start_durations(reversed(oldest_first)) == {"web": 1.5}
+
+
+async def test_new_leader_with_a_long_lease_answers_once_it_has_heard_from_every_node() -> None:
+    async with running_controllers() as env:
+        status = (service := await make_service(env))._status
+        build_view, leader_since = status.view, service._clock() - 3
+
+        def view(now: float) -> ClusterView:
+            slow = replace(PROFILES["wan"], ttl=600.0, keepalive=100.0, leader_fallback=400.0)
+            return replace(build_view(now), timing=slow, leader_since=leader_since, silent_since=leader_since)
+
+        status.view = view
+        async with asyncio.timeout(20):
+            assert not (await simulate(service, type=Spec.Switchover, group="web")).refused
+            assert [group.name for group in (await service.ask(api.WhatIfRequest(lost="n1"), CALL)).groups] == ["web"]
