@@ -56,6 +56,12 @@ def test_plan_names_what_would_defeat_the_change() -> None:
     assert has_message(after(TWENTY_SECONDS, "profile=wan").effects[0], "cluster_settings.detection_prevails")
 
 
+@pytest.mark.parametrize("policy", ["", "gateway"])
+def test_shorter_time_applies_only_after_the_current_leases(policy: str) -> None:
+    assert has_message(after(TWENTY_SECONDS, "detection", policy=policy).effects[0], "cluster_settings.applies_later")
+    assert after(TWENTY_SECONDS, policy=policy).effects == []
+
+
 @pytest.mark.parametrize(
     ("command", "code"),
     [

@@ -89,6 +89,14 @@ def plan_change(stored: pb.Cluster, status: api.StatusResponse, values: Mapping[
                 "the services keep running, but no group fails over automatically until both nodes have the new time",
             )
         )
+    elif is_retimed and after < before:
+        effects.append(
+            msg(
+                "cluster_settings.applies_later",
+                "a failover takes as long as before until the current leases have expired, in about {time}",
+                time=format_seconds(timing_of(stored.spec).ttl),
+            )
+        )
     if "profile" in values and cluster.spec.HasField("detection") and not is_retimed:
         effects.append(
             msg(
