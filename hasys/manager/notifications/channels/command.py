@@ -89,6 +89,15 @@ def _run_program(contact: pb.Contact, message: Message, recipient: str) -> str:
             max_output_bytes=_MAX_OUTPUT_BYTES,
             new_session=True,
         )
+    except commands.ProgramMissing:  # The file itself has just been checked.
+        raise SendError(
+            msg(
+                "delivery.interpreter_missing",
+                "the interpreter in the first line of {path} does not exist; correct that line, and remove Windows "
+                "line endings",
+                path=PROGRAM_DIRECTORY / contact.command.program,
+            )
+        ) from None
     except commands.CommandError as error:
         raise SendError(str(error)) from None
     output = format_response(result.stdout.replace(secret, "***") if secret else result.stdout)

@@ -43,6 +43,7 @@ _CHOICES = {
 }
 _PLACEHOLDER = re.compile(r"\{\{\s*([^{}]*?)\s*\}\}")
 _NAME_AND_LIMIT = re.compile(r"([a-z]+)(?::([1-9][0-9]{0,5}))?")
+_BARE_PERCENT_SIGN = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _HEADER = re.compile(r"([A-Za-z0-9_-]+):(.*)")
 _CREDENTIAL_HEADER = re.compile(r"authorization|secret|token|password", re.IGNORECASE)
 _MAX_TEMPLATE_LENGTH, _MAX_VALUE_BYTES, _MAX_RESPONSE_BYTES = 4000, 1 << 20, 1 << 16
@@ -145,7 +146,7 @@ class _Request:
         self.values: Mapping[str, str] = {**message_values(contact, message), **settings, "recipient": recipient}
 
     def url(self) -> str:
-        return self._fill(self._template.url, self._quote, partial(self._quote, safe=string.punctuation))
+        return self._fill(self._template.url, self._quote, partial(self._quote_literal, safe=string.punctuation))
 
     def body(self) -> bytes:
         text = self._template.body.strip()
@@ -154,7 +155,7 @@ class _Request:
                 text = self._fill(text, lambda value: json.dumps(value, ensure_ascii=False)[1:-1])
             case "form":
                 pairs = "&".join(filter(None, map(str.strip, text.splitlines())))
-                text = self._fill(pairs, self._quote, partial(self._quote, safe="=&%"))
+                text = self._fill(pairs, self._quote, partial(self._quote_literal, safe="=&%"))
             case "xml":
                 text = self._fill(text, html.escape)
             case _:
@@ -172,6 +173,9 @@ class _Request:
             name: " ".join(value.split()).encode(self._codec, "replace").decode("latin-1")
             for name, value in headers.items()
         }
+
+    def _quote_literal(self, text: str, safe: str) -> str:
+        return self._quote(_BARE_PERCENT_SIGN.sub("%25", text), safe=safe)
 
     def _fill(self, text: str, escape_value: Callable[[str], str], escape_literal: Callable[[str], str] = str) -> str:
         parts = enumerate(_PLACEHOLDER.split(text))

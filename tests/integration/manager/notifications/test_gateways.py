@@ -166,6 +166,12 @@ def test_recipient_may_have_a_length_limit(gateway: Gateway) -> None:
     assert [request.path for request in gateway.requests] == ["/sms?to=0101"]
 
 
+def test_percent_sign_of_the_template_is_encoded_unless_it_begins_an_escape(gateway: Gateway) -> None:
+    send(gateway.contact("/sms?a=100% b%20c", format="form", body="text=100% b%20c"), MESSAGE)
+    (request,) = gateway.requests
+    assert (request.path, request.body) == ("/sms?a=100%25%20b%20c", b"text=100%25%20b%20c")
+
+
 def test_signatures_can_be_verified(gateway: Gateway) -> None:
     for scheme in ("basic", "ncloud", "solapi"):
         send(gateway.contact("/v2/ncp:sms:kr/messages?a=1", authentication=scheme, user="kim"), MESSAGE)
@@ -230,6 +236,9 @@ def test_program_gets_the_text_unchanged_and_nothing_else(
 def test_program_that_fails_or_hangs_is_reported(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program.write_text('#!/bin/sh\necho "bad key $HASYS_SECRET" >&2; exit 3\n')
     with pytest.raises(SendError, match=r"3: bad key \*\*\*$"):
+        send(_command_contact(), MESSAGE)
+    program.write_bytes(b"#!/bin/sh\r\nexit 0\r\n")
+    with pytest.raises(SendError, match=pattern("delivery.interpreter_missing")):
         send(_command_contact(), MESSAGE)
     program.write_text("#!/bin/sh\nsleep 60\n")
     monkeypatch.setattr(command, "TIMEOUT_SECONDS", 0.05)
