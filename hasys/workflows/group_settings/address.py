@@ -10,10 +10,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_interface
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.errors import Invalid
 from hasys.api.schema.field_rules import check_immutable_fields
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, metadata, ref_of, resource_kind, spec_of, unwrap, unwrap_resource
 from hasys.api.schema.restart_plan import plan_restart
@@ -220,7 +221,13 @@ async def _validate(cluster: Client, plan: AddressPlan, objects: Objects, old: R
     """Have the leader check the result. The new address needs a provisional name, because its own is still taken."""
     trial = old._replace(name=f"{plan.ref.name[:50]}-new-address")
     result = edits.remove(edits.add({ref: plan.after[ref] for ref in objects}, old, trial, plan.spec), old, trial)
-    await store_objects(cluster, list(result.values()), objects, timeout, dry_run=True, prune=True)
+    try:
+        await store_objects(cluster, list(result.values()), objects, timeout, dry_run=True, prune=True)
+    except Refused as error:  # If the address is invalid, the other faults only say that it is missing.
+        faults = error.__cause__.faults if isinstance(error.__cause__, Invalid) else ()
+        if own := [replace(fault, ref=plan.ref) for fault in faults if fault.ref == trial]:
+            raise Invalid(own) from None
+        raise
 
 
 def _list_programs(group: str, objects: Objects) -> list[str]:

@@ -33,7 +33,7 @@ async def apply_manifests(
         try:
             response = await cluster.apply(manifests.objects, dry_run=dry_run, prune=prune, in_steps=True)
         except Invalid as error:
-            raise Refused(_format_validation_errors(error, manifests)) from None
+            raise Refused(_format_validation_errors(error, manifests)) from error
         for result in response.results:
             ref = Ref.of_key(result.key)
             if result.action != "waiting" and ref not in reported:
