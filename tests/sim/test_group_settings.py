@@ -178,6 +178,30 @@ def test_mistakes_are_explained_and_change_nothing(cluster: SimulatedCluster) ->
     assert stored(cluster) == before
 
 
+def test_invalid_address_is_reported_under_the_name_of_the_resource(cluster: SimulatedCluster) -> None:
+    output = cluster.run("config", "set", "db", "address=192.0.2.255").terminal.getvalue()
+    assert "VirtualIP/db-ip:" in output
+    assert "new-address" not in output
+
+
+def test_edit_on_a_terminal_refuses_a_monitor_that_would_fail(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = stored(cluster)
+    monkeypatch.setattr("tempfile.tempdir", str(Path.cwd()))
+    monkeypatch.setattr(Process, "try_monitor", AsyncMock(return_value=api.TryMonitorResponse(trouble="refused")))
+    monkeypatch.setattr(
+        "hasys.cli.commands.edit.run_editor", lambda path: path.write_text(path.read_text().replace("3306", "3360"))
+    )
+    with monkeypatch.context() as patch:
+        patch.setattr("hasys.cli.commands.edit.sys", Mock())  # Every stream claims to be a terminal.
+        output = cluster.run("config", "edit", "monitor/db-answers").terminal.getvalue()
+    assert all(has_message(output, code) for code in ("module_install.monitor_would_fail", "cli_edit.file_kept"))
+    assert stored(cluster) == before
+    run(cluster, "config edit monitor/db-answers")  # A script's edit is applied as before.
+    assert stored(cluster) != before
+
+
 def test_restart_names_its_programs_and_needs_an_upgraded_cluster(
     cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

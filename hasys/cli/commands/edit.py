@@ -25,6 +25,8 @@ from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings.address import fetch_objects
+from hasys.workflows.group_settings.fields import check_on_nodes
 from hasys.workflows.manifests.apply import apply_manifests, fetch_stored_objects
 from hasys.workflows.manifests.dropped_settings import find_dropped_settings
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
@@ -74,6 +76,8 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
                 )
         else:
             manifests = _load_edited(path, original)
+            if sys.stdin.isatty():  # A script may change the manifest first, and the service afterward.
+                run_with_client(lambda cluster: _check_edited(cluster, manifests))
             announce_dropped_settings(find_dropped_settings(manifests.objects, {ref_of(original): original}))
             run_with_client(lambda cluster: _apply_edited(cluster, manifests, original, timeout))
             for line in (*find_warnings(manifests.objects), *filter(None, [module_warning])):
@@ -114,6 +118,12 @@ def _load_edited(path: Path, original: pb.Object) -> Manifests:
             )
         )
     return manifests
+
+
+async def _check_edited(cluster: ClusterClient, manifests: Manifests) -> None:
+    """Refuse a mistake that would take the service down, as ``hasys config set`` does."""
+    if group := ref_of(manifests.objects[0]).group:
+        await check_on_nodes(cluster, manifests.objects, await fetch_objects(cluster, group))
 
 
 async def _apply_edited(cluster: ClusterClient, manifests: Manifests, original: pb.Object, timeout: float) -> None:

@@ -7,19 +7,22 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema import field_paths
+from hasys.api.schema.errors import Denied
 from hasys.api.schema.farm_expansion import interrupts_clients
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.render import manifest_of
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Conflict, Refused
 from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import load_manifest
 from hasys.workflows.installation.overrides import record_override
+from hasys.workflows.installation.upgrade import StoredGroup, check_changed_monitors
 from hasys.workflows.manifests.apply import apply_manifests, fetch_stored_objects
+from hasys.workflows.manifests.program_check import find_missing_programs
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -95,6 +98,16 @@ def describe_restart(names: Iterable[str]) -> str:
     return msg(
         "restart.effect", "{names} will restart, and clients will lose their connections.", names=", ".join(names)
     )
+
+
+async def check_on_nodes(cluster: Client, changed: Sequence[pb.Object], stored: Mapping[Ref, pb.Object]) -> None:
+    """Raise ``Refused`` if a changed monitor would fail or a new program is missing. ``stored`` is the whole group."""
+    if (group := next((obj.group for obj in stored.values() if obj.HasField("group")), None)) is not None:
+        with suppress(Denied):  # An editor may change the timing of a check that only administrators may run.
+            await check_changed_monitors(cluster, changed, StoredGroup(group, stored))
+    result = {**stored, **{ref_of(obj): obj for obj in changed}}
+    if missing := await find_missing_programs(cluster, list(result.values()), list(stored.values())):
+        raise Refused(join_texts("\n", missing))
 
 
 async def store_objects(

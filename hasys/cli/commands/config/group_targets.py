@@ -12,7 +12,6 @@ from collections.abc import Iterable, Mapping
 from contextlib import redirect_stdout, suppress
 
 from hasys.api.schema import field_paths
-from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of
 from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.redaction import HIDDEN
@@ -22,7 +21,7 @@ from hasys.cli.commands.module import parameters
 from hasys.cli.commands.module.plan_summary import describe_upgrade_restart
 from hasys.cli.output_translation import warn
 from hasys.model import terms
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.setting_changes import Setting, SettingChange
 from hasys.modules.builtin import builtin_modules
@@ -30,12 +29,16 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import tracking
 from hasys.workflows.group_settings import address
 from hasys.workflows.group_settings.address_edits import Objects
-from hasys.workflows.group_settings.fields import NO_RESTART, change_fields, describe_disruptions, store_objects
+from hasys.workflows.group_settings.fields import (
+    NO_RESTART,
+    change_fields,
+    check_on_nodes,
+    describe_disruptions,
+    store_objects,
+)
 from hasys.workflows.installation import modules
-from hasys.workflows.installation.upgrade import StoredGroup, check_changed_monitors
 from hasys.workflows.manifests.apply import fetch_stored_objects
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
-from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import find_warnings
 from hasys.workflows.wait import wait_until_running
 
@@ -132,10 +135,7 @@ def _change_fields(
         await store_objects(cluster, changed, objects, options.timeout, dry_run=True)
         if group is not None:
             tracking.check_no_group_change(await tracking.find_interrupted(cluster, group.metadata.name))
-            await _check_monitor(cluster, changed, StoredGroup(group, objects))
-        result = {**objects, **{ref_of(obj): obj for obj in changed}}
-        if missing := await find_missing_programs(cluster, list(result.values()), list(objects.values())):
-            raise Refused(join_texts("\n", missing))
+        await check_on_nodes(cluster, changed, objects)
         return [*await check_ocf_resources(cluster, Manifests(changed)), *find_warnings(changed[:1])]
 
     async def store(cluster: ClusterClient) -> list[str]:
@@ -147,11 +147,6 @@ def _change_fields(
         options.done(target, run_with_client(store))
     elif not options.dry_run:  # The value is the same, but the record for the module's upgrade may not be.
         run_with_client(store)
-
-
-async def _check_monitor(cluster: ClusterClient, changed: list[pb.Object], stored: StoredGroup) -> None:
-    with suppress(Denied):  # An editor may change the timing of a check that only administrators may run.
-        await check_changed_monitors(cluster, changed, stored)
 
 
 def _change_answers(
