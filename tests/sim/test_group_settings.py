@@ -108,6 +108,28 @@ def test_answer_keeps_what_was_edited_or_deleted_by_other_means(cluster: Simulat
     assert stored(cluster).keys() == before.keys()
 
 
+@pytest.mark.parametrize(
+    "spec", ["tcp: {port: 3306}", "script: {command: [check]}, action: Alert"], ids=["other check", "no restart"]
+)
+def test_answer_keeps_a_monitor_whose_section_was_removed(cluster: SimulatedCluster, spec: str) -> None:
+    apply(cluster, "Monitor", "name: db-answers, group: db", spec, "--yes")
+    before = show(cluster, "db-answers")
+    run(cluster, "config set db port=3307")
+    assert (show(cluster, "db")["port"], show(cluster, "db-answers")) == ("3307", before)
+
+
+def test_answer_adds_and_removes_resources_in_an_edited_start_order(cluster: SimulatedCluster) -> None:
+    apply(cluster, "SystemdUnit", "name: first, group: db", "unit: first.service")
+    apply(
+        cluster, "SystemdUnit", "name: db-server, group: db", "unit: mariadb.service, after: [first, db-data]", "--yes"
+    )
+    run(cluster, "config set db config=replicated config-file=/etc/my.cnf --yes")
+    assert show(cluster, "db-server")["after"] == "first,db-data,db-config,db-config-file"
+    assert show(cluster, "db-config-file")["path"] == "/etc/my.cnf"
+    run(cluster, "config set db config=local --yes")
+    assert show(cluster, "db-server")["after"] == "first,db-data"
+
+
 def test_answer_asks_before_it_upgrades_the_module(cluster: SimulatedCluster) -> None:
     manifest = json.loads(run(cluster, "config get Group/db -o json"))
     manifest["spec"]["module"]["version"] = "1"

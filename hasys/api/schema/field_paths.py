@@ -105,6 +105,18 @@ def copy_field(source: pb.Object, target: pb.Object, key: str) -> None:
             _locate(target, key)[0].MergeFrom(theirs)
 
 
+def widen_to_absent_section(obj: pb.Object, key: str) -> str:
+    """Return the outermost section of a key that the object lacks, or else the key."""
+    parts = [] if key.startswith(LABEL_PREFIX) else key.split(".")
+    for section in (".".join(parts[:length]) for length in range(1, len(parts))):
+        message, field, _ = _locate(obj, section)
+        if isinstance(field, str) or field.map or field.repeated:
+            break
+        if not message.HasField(field.name):
+            return section
+    return key
+
+
 def _locate(obj: pb.Object, key: str) -> tuple[Any, FieldInfo | str, str]:
     """Return a message and its field, or a mapping and the name of its entry, and the standard key."""
     key = key.removeprefix("spec.").removeprefix("metadata.")

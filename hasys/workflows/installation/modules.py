@@ -193,7 +193,12 @@ async def plan_install(
         return InstallPlan(definition, nodes, values, text, addresses, volume, steps, False, warnings)
     merged = upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored)
     if keeps_edits:
-        text = _render(definition, record | stored.values, group, nodes, addresses)
+        # An earlier release may have saved no value for a parameter that a shared part has gained.
+        required = (item for item in definition.parameters if not item.optional)
+        saved = {
+            item.name: values.get(item.name, "") for item in required if is_condition_met(item.when, stored.values)
+        }
+        text = _render(definition, saved | stored.values, group, nodes, addresses)
         unedited = upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored).objects
         objects, notes = keep_edits(merged.objects, unedited, stored.group, stored.members)
         merged, warnings = replace(merged, objects=objects), [*warnings, *notes]

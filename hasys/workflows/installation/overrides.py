@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, MutableSequence, Sequence
 from contextlib import suppress
 
 from hasys.api.schema import field_paths
-from hasys.api.schema.kinds import Ref, copy_object, ref_of
+from hasys.api.schema.kinds import Ref, copy_object, ref_of, unwrap_resource
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
@@ -55,13 +55,22 @@ def keep_edits(
         if (base := bases.get(ref)) is not None:
             if (stored := pb.Object(group=group) if obj.HasField("group") else members.get(ref)) is None:
                 continue  # The user has deleted it.
+            versions = base, stored, obj
             affected = {change.key for change in field_paths.list_changes(base, obj)}
             for key in (change.key for change in field_paths.list_changes(base, stored)):
-                if not key.startswith("module."):
-                    field_paths.copy_field(stored, obj, key)
+                if key == "after":
+                    _merge_start_order(*(item.spec.after for item in filter(None, map(unwrap_resource, versions))))
+                elif not key.startswith("module."):
+                    field_paths.copy_field(stored, obj, field_paths.widen_to_absent_section(stored, key))
                     notes += [_describe_kept(ref, key)] if key in affected else []
         result.append(obj)
     return result, notes
+
+
+def _merge_start_order(base: Sequence[str], stored: Sequence[str], new: MutableSequence[str]) -> None:
+    """Replace ``new`` by the stored list, with the names that the new values add to ``base`` or remove from it."""
+    kept = [name for name in stored if name in new or name not in base]
+    new[:] = [*kept, *(name for name in new if name not in base and name not in kept)]
 
 
 def _describe_kept(ref: Ref, key: str) -> str:
