@@ -1,4 +1,4 @@
-"""Test that a repetition completes a ``hasys config set cluster`` that one node has refused."""
+"""Test ``hasys config set cluster`` when a node is down or refuses the change."""
 
 from __future__ import annotations
 
@@ -14,6 +14,14 @@ from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.model.setting_changes import SettingChange
 from hasys.v1 import api_pb2 as api
 from tests.support.messages import has_message
+
+
+def test_group_with_the_name_of_the_cluster_is_not_taken_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    status = api.StatusResponse(cluster=api.ClusterView(name="shop"))
+    monkeypatch.setattr(cluster_targets, "context_path", lambda: None)
+    monkeypatch.setattr(cluster_targets, "find_own_member", lambda _: None)
+    monkeypatch.setattr(cluster_targets, "run_with_client", lambda _: (status, None))
+    assert [cluster_targets.is_target(name) for name in ("shop", "cluster/shop", "cluster")] == [False, True, True]
 
 
 @pytest.mark.parametrize(("active", "standby"), [("n1", "n2"), ("n2", "n1")])

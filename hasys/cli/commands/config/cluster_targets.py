@@ -62,7 +62,9 @@ class _Members:
         kind, _, name = target.rpartition("/")
         if target != CLUSTER and kind.lower() in ("", "node", "nodes") and name in self.roles:
             return name
-        return CLUSTER if kind.lower() in ("", CLUSTER) and name in (CLUSTER, self.status.cluster.name) else ""
+        # The cluster's own name needs its kind, because a group often has the same name.
+        is_named = kind.lower() == CLUSTER and name in (CLUSTER, self.status.cluster.name)
+        return CLUSTER if target == CLUSTER or is_named else ""
 
     def select(self, target: str) -> list[str]:
         if not (name := self.resolve(target)):
