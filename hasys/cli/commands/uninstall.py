@@ -32,7 +32,11 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
     'hasys install --config FILE --remove', and 'hasys install --config FILE --start' undoes it.
 
     The machine remains a member of its cluster, and counts as down. To take it out of a cluster that keeps running, use
-    'hasys node leave' instead. For all steps, see 'hasys help --manual install'.
+    'hasys node leave' instead.
+
+    To stop using hasys, first run 'hasys unprotect' for each group. Then remove the alerts with 'hasys manager alerts
+    --remove' and the web manager, which would otherwise report an outage. For all steps, see 'hasys help --manual
+    install'.
     """
     config = load_local_config(path)
     if asyncio.run(was_removed(config)):
