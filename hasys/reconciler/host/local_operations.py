@@ -77,7 +77,7 @@ class LocalOperations:
             log.exception("unexpected error in a local operation")
 
     def list_objects(self) -> api_pb2.ListResponse:
-        """Return this node, the groups and their resources. Only what this node holds has a phase or a state."""
+        """Return this node, the groups and their members. Only what this node holds has a phase or a state."""
         cache, node, listing = self._context.cache, self._context.node, api_pb2.ListResponse()
         listing.objects.add().cluster.status.level = cache.level
         if node in cache.nodes:
@@ -99,6 +99,7 @@ class LocalOperations:
                 assert copy is not None
                 copy.status.CopyFrom(status)
                 listing.objects.append(obj)
+            listing.objects.extend(pb.Object(monitor=monitor) for monitor in cache.monitors(name).values())
         return listing
 
     async def execute(self, spec: pb.OperationSpec) -> pb.Operation:
