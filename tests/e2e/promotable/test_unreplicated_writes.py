@@ -26,6 +26,17 @@ def cut_off_redis_replica(service: PromotableService, primary: str) -> None:
     service.wait_for_writes()
 
 
+def leave_n1_alone(service: PromotableService) -> None:
+    """Cut the power of the other members, and wait until ``hasys recover`` no longer takes n2 for running."""
+    for name in ("w", "n2"):
+        service.lab.power_off(name)
+    service.cluster.wait(
+        lambda status: sum(node["state"] == "Lost" for node in status["nodes"]) == 2,
+        TIMEOUT_SECONDS,
+        "two lost members",
+    )
+
+
 def assert_quarantined(service: PromotableService, node: str) -> None:
     service.until(lambda: "DataQuarantined" in service.cluster.hasys("events", "-o", "json"), "the quarantine")
     config = str(service.cluster.folder / node / "node.yaml")
@@ -49,13 +60,7 @@ def test_redis_is_drained_only_without_lag_and_keeps_its_writes_after_a_recovery
 
         cut_off_redis_replica(service, "n2")
         cluster.machine("n2").run("redis-cli", "set", UNREPLICATED, "1")
-        for name in ("w", "n2"):
-            lab.power_off(name)
-        cluster.wait(  # Until then, 'hasys recover' refuses because n2 may still be running.
-            lambda status: sum(node["state"] == "Lost" for node in status["nodes"]) == 2,
-            TIMEOUT_SECONDS,
-            "two lost members",
-        )
+        leave_n1_alone(service)
         print(run_on(service, "n1", "recover", "--yes", "--accept-loss"))
         service.wait_for_writes()
         for name in ("w", "n2"):
@@ -82,8 +87,7 @@ def test_redis_keeps_its_writes_after_a_failover_and_skips_the_quarantine_only_o
         obstacle = load(cluster.folder / "n2/node.yaml").data_dir / "promotable/quarantine"
         cluster.machine("n2").run("touch", str(obstacle))
         lab.sync_disks()
-        for name in ("w", "n2"):
-            lab.power_off(name)
+        leave_n1_alone(service)
         run_on(service, "n1", "recover", "--yes", "--accept-loss")
         for name in ("w", "n2"):
             lab.power_on(name)
