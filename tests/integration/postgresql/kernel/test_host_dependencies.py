@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from anyio import to_thread
 
 from hasys.resources.postgresql import remote_primary_queries, standby
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
@@ -21,7 +22,7 @@ async def test_node_without_the_database_locale_gets_no_replica_and_reports_why(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the node would stream, become the synchronous standby, take over, and then refuse every client."""
-    assert find_missing_locale(["C.UTF-8", "xx_XX.UTF-8"]) == "xx_XX.UTF-8"
+    assert await to_thread.run_sync(find_missing_locale, ["C.UTF-8", "xx_XX.UTF-8"]) == "xx_XX.UTF-8"
     requested: list[str] = []
     monkeypatch.setattr(standby, "find_missing_locale", lambda names: requested.extend(names) or "ko_KR.UTF-8")
     async_standby = env.async_standby
