@@ -13,6 +13,8 @@ from tests.e2e.browser.rights import LogInAs, SetCeiling
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
 
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+
 
 @pytest.fixture(autouse=True)
 def restore_rights(cluster: Cluster) -> Iterator[None]:
