@@ -93,8 +93,8 @@ _POLICY_NOTICES = {
     type=click.Choice(list(PROFILES)),
     show_default="default",
     help="Timing profile: default (failover in about 1.1 s), fast (about 0.6 s, for quiet networks), fastest "
-    "(about 0.25 s, for small clusters whose machines never pause) or wan (about 5 s, for slow networks). Two "
-    "nodes without a witness take five times as long or more.",
+    "(about 0.25 s, for small clusters whose machines never pause) or wan (about 5 s, for slow networks). On two "
+    "nodes without a witness, an automatic failover takes five times as long or more.",
 )
 @click.option(
     "--heartbeat-interval",

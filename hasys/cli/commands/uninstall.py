@@ -34,9 +34,9 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
     The machine remains a member of its cluster, and counts as down. To take it out of a cluster that keeps running, use
     'hasys node leave' instead.
 
-    To stop using hasys, first run 'hasys unprotect' for each group. Then remove the alerts with 'hasys manager alerts
-    --remove' and the web manager, which would otherwise report an outage. For all steps, see 'hasys help --manual
-    install'.
+    To stop using hasys, first delete this cluster's notification rules, and run 'hasys manager alerts --remove' on the
+    web manager's server. Otherwise the removal is reported as an outage. Then run 'hasys unprotect' for each group. For
+    all steps, see 'hasys help --manual install'.
     """
     config = load_local_config(path)
     if asyncio.run(was_removed(config)):
