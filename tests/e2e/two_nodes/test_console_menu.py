@@ -97,9 +97,11 @@ def test_groups_and_the_node_are_stopped_started_and_repaired(cluster: Cluster) 
         menu.choose(START_GROUP, "1")
         menu.finish("$ hasys start web")
         cluster.wait_now(lambda s: group_of(s, GROUP)["phase"] == "Failed", 60, "the group to fail")
+        menu.choose(REPAIR, "1")
+        # Keep the fault until recover asks. Otherwise hasys could restart the group first, leaving nothing to confirm.
+        menu.terminal.expect(english("recover.ask"))
         for node in cluster.nodes:
             cluster.machine(node).run("rm", "/run/broken")
-        menu.choose(REPAIR, "1")
         menu.answer("[y/N]", "y")
         menu.finish("web is running")
         if cluster.wait_running(GROUP) != "n1":
