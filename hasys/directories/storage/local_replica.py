@@ -216,7 +216,8 @@ class OpenReplica:
         flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
         self._metadata_fd = os.open(METADATA_DIR, flags, dir_fd=self._roots[directories[0].name])
         undo.callback(os.close, self._metadata_fd)
-        self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer)
+        # A boot protects only a replica that has a marker, so the marker must exist before the replica is in sync.
+        self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer, self.write_replica_exists_marker)
         undo.callback(self.metadata_file.close)
         if not self.metadata_file.initialized:
             self.metadata_file.metadata = ReplicaMetadata(settings.identity)

@@ -33,12 +33,14 @@ _HEADER = Struct(">IIQ")
 class MetadataFile:
     """Implements :class:`hasys.directories.protocol.environment_interfaces.MetadataStore`."""
 
-    def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
+    def __init__(self, dir_fd: int, writer: MetadataWriter, on_stored: Callback = lambda: None) -> None:
         """Open and lock the file in the replica's ``.hasys`` directory, ``dir_fd``.
 
+        ``on_stored`` is called when a write is on disk, before that write's ``on_done``.
         Raises :class:`Refused` if another process holds the replica, and ``OSError``.
         """
         self._writer = writer
+        self._on_stored = on_stored
         self._fd = os.open(_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600, dir_fd=dir_fd)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -75,7 +77,11 @@ class MetadataFile:
                 )
             )
         job = partial(_write_slot, self._fd, data, self._serial % 2 * _SLOT_BYTES)
-        self._writer.submit(lambda: job, lambda _: on_done())
+        self._writer.submit(lambda: job, lambda _: self._confirm(on_done))
+
+    def _confirm(self, on_done: Callback) -> None:
+        self._on_stored()
+        on_done()
 
     def close(self) -> None:
         """Close the file, which releases the lock on the replica."""

@@ -6,9 +6,7 @@ import os
 
 import pytest
 
-from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.directories.storage.local_replica import marker_file
 from hasys.lab.cluster import group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
@@ -32,13 +30,6 @@ def rotation_error(machine: Machine) -> str:
     return until(lambda: file.exists() and file.read_text(), 60, f"the job on {machine.name} to fail")
 
 
-def wait_for_replica_records(config: NodeConfig) -> None:
-    """Wait for the two files that a boot reads. A node writes each within a second of getting a new replica."""
-    cache, marker = config.object_cache_file, marker_file(config.data_dir, "web")
-    until(lambda: cache.exists() and b"/srv" in cache.read_bytes(), 30, f"{cache} to be written")
-    until(marker.exists, 30, f"{marker} to be written")
-
-
 def test_timer_at_boot_changes_no_replica_and_a_deleted_directory_is_released(lab: Lab) -> None:
     cluster = Cluster(lab, profile="wan")
     booted.start(cluster)
@@ -54,8 +45,9 @@ def test_timer_at_boot_changes_no_replica_and_a_deleted_directory_is_released(la
     cluster.wait_ready(90)
     cluster.apply(group_manifest() + DIRECTORY)
     cluster.wait_settled("web", timeout=90)
-    for node in cluster.nodes:
-        wait_for_replica_records(load(cluster.folder / node))
+    # The boot finds the directories in the object cache, which the agent writes about a second after a change.
+    for cache in (load(cluster.folder / node).object_cache_file for node in cluster.nodes):
+        until(lambda cache=cache: cache.exists() and b"/srv" in cache.read_bytes(), 30, f"{cache} to be written")
     lab.sync_disks()
 
     for name in cluster.members:

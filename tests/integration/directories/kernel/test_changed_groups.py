@@ -48,6 +48,15 @@ def test_initial_sync_quarantines_existing_files_of_the_secondary(tmp_path: Path
         assert quarantined_contents(n2.path) == {b"of n2"}
 
 
+def test_new_replica_is_recorded_on_its_node_before_it_is_in_sync(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        env.start()
+        env.wait_in_sync(*env.nodes)
+        for node in env.nodes:
+            assert node.settings is not None
+            assert local_replica.marker_file(Path(node.settings.data_dir), "shop").exists(), node.name
+
+
 @proves("D2")
 def test_added_directory_quarantines_existing_files_and_replicas_stay_in_sync(tmp_path: Path) -> None:
     with create_environment(tmp_path) as env:
@@ -73,9 +82,6 @@ def test_group_continues_after_removing_the_directory_that_held_its_metadata(tmp
         env.wait_in_sync(n1, n2)
         (directory_path(n1, "more") / "file").write_text("stays")
         timeline = env.store.replica_set.line
-        for node in env.nodes:
-            assert node.settings is not None
-            wait_until(local_replica.marker_file(Path(node.settings.data_dir), "shop").exists, "the copy is remembered")
         restart(env, "more")
         env.wait_in_sync(n1, n2)
         assert env.store.replica_set.line == timeline
