@@ -107,8 +107,9 @@ class RequestChooser:
 
     def _find_scheme(self, port: int, host: str) -> Iterator[str]:
         """Yield the scheme that a port speaks, if any. A TLS port answers plain text with status 400, or not at all."""
+        expects_tls = port % 1000 == 443
         try:
-            status = 0 if port % 1000 == 443 else self._send(f"http://{host}:{port}/").status
+            status = 0 if expects_tls else self._send(f"http://{host}:{port}/").status
         except TimeoutError:  # The first request may have to start the application.
             status = 200
         except (OSError, http.client.HTTPException):
@@ -116,13 +117,24 @@ class RequestChooser:
         if status in (0, 400):
             try:
                 self._send(f"https://{host}:{port}/")
-            except (OSError, http.client.HTTPException):
+            except TimeoutError:  # A second timeout would use up the time of the search.
                 pass
+            except (OSError, http.client.HTTPException):
+                if expects_tls and self._serves_plain_http(port, host):
+                    yield "http"
             else:
                 yield "https"
                 return
         if status:
             yield "http"
+
+    def _serves_plain_http(self, port: int, host: str) -> bool:
+        """Return False for a TLS port that refused our handshake, and that rejects or redirects plain text."""
+        try:
+            response = self._send(f"http://{host}:{port}/")
+        except (OSError, http.client.HTTPException):
+            return False
+        return response.status != 400 and not response.headers.get("Location", "").startswith("https:")
 
     def _follow(self, url: str) -> tuple[str, Response]:
         """Follow redirects for as long as this machine serves their target."""

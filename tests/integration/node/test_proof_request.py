@@ -39,7 +39,9 @@ class Site(BaseHTTPRequestHandler):
             "/new/": "/new/install.php",
             "/loop/": "/loop/",
         }
-        if self.path == "/":
+        if self.headers["Host"] == "tls.example:8443":  # As nginx does with "error_page 497".
+            status, headers = 302, {"Location": "https://tls.example/"}
+        elif self.path == "/":
             status, headers, body = 200, {"Last-Modified": "then", "ETag": "1"}, "<title>It works</title>"
         elif self.path in targets:
             status, headers = 302, {"Location": targets[self.path]}
@@ -90,6 +92,15 @@ def test_unit_that_owns_the_port_is_reached_whatever_its_cpu_time_shows(server, 
 def test_static_page_is_reported_as_such_and_may_change(server) -> None:
     request = server.chooser.search(WebSites(("shop.example",)), 3)
     assert (request.is_static, request.contains, request.reaches) == (True, "", ("web",))
+
+
+@pytest.mark.parametrize(("host", "url"), [("shop.example", "http://shop.example:8443/"), ("tls.example", None)])
+def test_plain_http_is_found_on_a_port_that_usually_has_tls(server, monkeypatch, host: str, url: str | None) -> None:
+    # Port 8443 may be in use, so send every connection to the test's server.
+    connect = socket.socket.connect
+    monkeypatch.setattr(socket.socket, "connect", lambda sock, _: connect(sock, server.server_address))
+    request = RequestChooser("127.0.0.1", [8443], ActivityMeter({}), {}).search(WebSites((host,)), 1)
+    assert (request and request.url) == url
 
 
 def test_url_that_does_not_work_before_protection_is_refused(server) -> None:
