@@ -16,6 +16,7 @@ RELEASE = {
     BUILD: "packages ARGS='--reuse deb rpm python'",
     "test": "test",
     "planted-bugs": "planted-bugs",
+    "upgrade-0.4.0": "upgrade HASYS_OLD=0c3db104 ARGS='-k rolling_upgrade_keeps'",
     "upgrade-0.3.1": "upgrade HASYS_OLD=3412b891 ARGS='-k rolling_upgrade_keeps'",
     "upgrade-0.3.0": "upgrade HASYS_OLD=5144097a",
     "upgrade-0.2.0": "upgrade HASYS_OLD=43edfad3 ARGS='-k rolling_upgrade_keeps'",
