@@ -19,6 +19,7 @@ _SUPPRESSED_LINTIAN_TAGS = (  # third-party binaries are shipped as is, one per 
     "non-standard-dir-perm", "bogus-mail-host", "bogus-mail-host-in-debian-changelog",
 )  # fmt: skip
 _NEEDRESTART_CONF = Path("etc/needrestart/conf.d/hasys.conf")
+_LINTIAN_OVERRIDES = Path("usr/share/lintian/overrides")
 
 
 def build(name: str, tree_root: Path, work: Path, release: Release, dist: Path, *, compress: bool = True) -> Path:
@@ -30,6 +31,9 @@ def build(name: str, tree_root: Path, work: Path, release: Release, dist: Path, 
         (root / _NEEDRESTART_CONF).parent.mkdir(parents=True)
         shutil.copyfile(PACKAGING_DIR / "debian/needrestart.conf", root / _NEEDRESTART_CONF)
     templates = _TEMPLATE_DIRECTORIES[name]
+    if (overrides := PACKAGING_DIR / templates / "lintian-overrides").exists():
+        (root / _LINTIAN_OVERRIDES).mkdir(parents=True)
+        shutil.copyfile(overrides, root / _LINTIAN_OVERRIDES / name)
     changelog = release.render_template(f"{templates}/changelog", {"DATE": email.utils.formatdate(release.epoch)})
     tree.write_gzip(root / "usr/share/doc" / name / "changelog.gz", changelog)
     tree.normalize(root, release.epoch)

@@ -31,6 +31,7 @@ _CA_BUNDLES = {"deb": "/etc/ssl/certs/ca-certificates.crt", "rpm": "/etc/pki/ca-
 _COPYRIGHT = """\
 This package contains unmodified releases of the following software as built by conda-forge, except that the
 installation path was changed and unused files were removed. The license texts are in the directory licenses.
+On Debian, the Apache License is also in /usr/share/common-licenses/Apache-2.0.
 
 """
 
@@ -55,6 +56,9 @@ def build(root: Path, machine: str, work: Path, epoch: int) -> None:
     shutil.copy(prefix / "bin" / _PYTHON, home / "bin")
     _copy_libraries(prefix, home)
     shrink.strip_debug_symbols(home)
+    for path in (home / "lib").rglob("*"):
+        if path.is_file():  # Debian forbids executable libraries, and a module would run with the system's Python.
+            path.chmod(0o644)
     subprocess.run(["eu-strip", str(home / "bin" / _PYTHON)], check=True)
     (home / "build-id").write_text(f"{digest}\n")
     documentation = root / "usr/share/doc" / NAME
