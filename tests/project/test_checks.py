@@ -12,7 +12,7 @@ from tests.planted_bugs import BUGS
 from tools.checks.results import STEP_VARIABLE, Result, StepLog
 from tools.checks.steps import unfinished_release_steps
 
-BUILD = "packages --reuse deb rpm python"
+BUILD = "packages --check deb rpm python"
 ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
 

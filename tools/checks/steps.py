@@ -13,7 +13,7 @@ from tools.checks.results import committed_tree, step_log
 BUILD = "packages"
 """The step that always comes first. It replaces the web manager's page, so it must not run beside a test."""
 RELEASE = {
-    BUILD: "packages ARGS='--reuse deb rpm python'",
+    BUILD: "packages ARGS='--check deb rpm python'",
     "test": "test",
     "planted-bugs": "planted-bugs",
     "upgrade-0.4.0": "upgrade HASYS_OLD=0c3db104 ARGS='-k rolling_upgrade_keeps'",
