@@ -314,8 +314,8 @@ class NodesService:
         try:
             yield child
         finally:
-            with contextlib.suppress(ProcessLookupError):
-                child.kill()
+            # This kills the helper. Process.kill() would leave its pipes open until all of their output has been read.
+            child._transport.close()  # type: ignore[attr-defined]
 
 
 class NodesRouter:

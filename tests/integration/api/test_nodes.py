@@ -92,6 +92,14 @@ async def test_logs_stream_whole_lines_and_helper_exits_when_reader_leaves(clust
     assert exited, "the program keeps running although its output is no longer read"
 
 
+async def test_pipes_of_a_helper_are_closed_without_waiting_for_its_exit() -> None:
+    async with node_diagnostics_service.NodesService._run_diagnostics_helper(None, "logs", "--follow") as child:
+        assert await child.stdout.readline() == b"first\n"
+    is_closed = child._transport.is_closing()
+    await child.wait()
+    assert is_closed
+
+
 async def test_unanswerable_request_reports_reason(cluster: Cluster) -> None:
     client = await cluster.client()
     with pytest.raises(NotFound, match=pattern("api.node_not_found", node="'n9'")):
