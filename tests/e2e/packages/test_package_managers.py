@@ -123,6 +123,7 @@ def _ensure_later_version(package: Path, manager: str) -> Path:
         run("dpkg-deb", "--extract", str(package), str(tree), timeout=TIMEOUT_SECONDS)
         if name == python.NAME:
             (tree / python.INSTALL_DIR / "build-id").write_text("later\n")
+            shutil.rmtree(tree / "usr/share/lintian")
         else:
             shutil.rmtree(tree / "etc/needrestart")
         builder = deb if manager == "apt-get" else rpm
