@@ -57,7 +57,7 @@ def build(root: Path, machine: str, work: Path, epoch: int) -> None:
     _copy_libraries(prefix, home)
     shrink.strip_debug_symbols(home)
     for path in (home / "lib").rglob("*"):
-        if path.is_file():  # Debian forbids executable libraries, and a module would run with the system's Python.
+        if path.is_file():  # Debian forbids executable libraries, and some modules' shebang lines name another Python.
             path.chmod(0o644)
     subprocess.run(["eu-strip", str(home / "bin" / _PYTHON)], check=True)
     (home / "build-id").write_text(f"{digest}\n")

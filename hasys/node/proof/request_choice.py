@@ -129,7 +129,7 @@ class RequestChooser:
             yield "http"
 
     def _serves_plain_http(self, port: int, host: str) -> bool:
-        """Return False for a TLS port that refused our handshake, and that rejects or redirects plain text."""
+        """Return whether the port serves plain HTTP. A TLS port rejects plain text or redirects it."""
         try:
             response = self._send(f"http://{host}:{port}/")
         except (OSError, http.client.HTTPException):
