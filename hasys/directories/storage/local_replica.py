@@ -217,7 +217,7 @@ class OpenReplica:
         self._metadata_fd = os.open(METADATA_DIR, flags, dir_fd=self._roots[directories[0].name])
         undo.callback(os.close, self._metadata_fd)
         # A boot protects only a replica that has a marker, so the marker must exist before the replica is in sync.
-        self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer, self.write_replica_exists_marker)
+        self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer, self._try_to_write_marker)
         undo.callback(self.metadata_file.close)
         if not self.metadata_file.initialized:
             self.metadata_file.metadata = ReplicaMetadata(settings.identity)
@@ -448,6 +448,12 @@ class OpenReplica:
         replace_file(metadata_dir / "notes", metadata)
         standby_read_only_mount.unmount(path, fail_if_busy=True)
         self._old_metadata_path = path
+
+    def _try_to_write_marker(self) -> None:
+        try:
+            self.write_replica_exists_marker()
+        except OSError:  # The worker tries again, and handles the error then.
+            self._marker_written = False
 
     def write_replica_exists_marker(self) -> None:
         """Record on the node's own disk that it has a replica, once the replica has metadata."""
