@@ -117,7 +117,7 @@ class RequestChooser:
         if status in (0, 400):
             try:
                 self._send(f"https://{host}:{port}/")
-            except TimeoutError:  # A second timeout would use up the time of the search.
+            except TimeoutError:  # Do not try plain HTTP: another timeout would use up the time of the search.
                 pass
             except (OSError, http.client.HTTPException):
                 if expects_tls and self._serves_plain_http(port, host):
