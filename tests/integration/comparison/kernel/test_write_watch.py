@@ -90,10 +90,11 @@ def test_only_writes_of_the_group_are_reported(disk: Path, cgroup: Cgroup, wrapp
 )
 def test_file_that_is_put_in_place_is_reported(disk: Path, cgroup: Cgroup, command: str, path: str) -> None:
     with application(cgroup, disk) as run, watching(disk, cgroup) as wait_for:
-        run("mkdir -p tmp/upload; echo x >tmp/upload/a; echo x >tmp/foreign")
+        run("mkdir -p tmp/upload; echo x >tmp/upload/a; echo x >tmp/foreign; echo x >data/first")
+        wait_for("/data/first")  # A write that is read after the move would be reported with the file's new path.
         (disk / "tmp/foreign").rename(disk / "data/foreign")
         run(command)
-        assert wait_for(path) == {path}
+        assert wait_for(path) == {"/data/first", path}
 
 
 def test_new_file_is_reported_while_writes_overflow(disk: Path, cgroup: Cgroup) -> None:
