@@ -11,7 +11,9 @@ APT    := $(APT_DEMO) git netbase curl \
 PACEMAKER := pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync crmsh dbus
 PATRONI := patroni python3-etcd vip-manager
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
-STAMP  := $(VENV)/.installed
+INSTALLED := $(VENV)/.installed
+CATALOG := hasys/locale/ko.mo
+STAMP  := $(INSTALLED) $(CATALOG)
 NODE   := $(VENV)/.node
 HELP   := hasys/manager/help/index.html.gz
 
@@ -35,9 +37,12 @@ suites:  ## list the suites of `make e2e`, and the development tools
 	@echo 'Tools: make NAME'
 	@$(call list,$$2 ~ /^tool: /)
 
-$(STAMP): requirements.lock pyproject.toml setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
+$(INSTALLED): requirements.lock pyproject.toml setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
 	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT_VENV)" sh tools/setup.sh
 	@touch $@
+
+$(CATALOG): $(wildcard hasys/locale/*.po) | $(INSTALLED)
+	@$(BIN)/python -m tools.messages --compile
 
 $(BIN)/python:  # The file is missing before the first setup, and after the system's Python has changed version.
 
@@ -346,7 +351,7 @@ proto: $(STAMP)  ## tool: generate hasys/v1 from proto/
 proto-check: $(STAMP)  ## tool: check that the generated code is up to date
 	@VENV=$(VENV) sh tools/proto.sh --check
 
-korean: $(STAMP)  ## tool: add new messages to the Korean catalog, hasys/locale/ko.po, and compile it
+korean: $(INSTALLED)  ## tool: add new messages to the Korean catalog, hasys/locale/ko.po, and compile it
 	@$(BIN)/python -m tools.messages
 
 pythons: test-setup  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
@@ -394,7 +399,7 @@ ansible: test-setup  ## suite: build the Ansible collection in dist/, and run it
 web web-check sdk web/node_modules/.package-lock.json: export PATH := $(abspath $(BIN)):$(PATH)
 PAGE := web/node_modules/.package-lock.json
 
-$(NODE): $(STAMP) web/nodejs.py web/requirements.txt
+$(NODE): $(INSTALLED) web/nodejs.py web/requirements.txt
 	@$(BIN)/python web/nodejs.py $(VENV)
 	@touch $@
 

@@ -2,6 +2,7 @@
 
 A new code gets an entry without a translation. A reworded message keeps its translation, marked as fuzzy until someone
 has checked it. The entry of a code that the source no longer uses is removed. Labels have no code and are edited by hand.
+With ``--compile``, which every build runs, only compile the catalogs.
 """
 
 from __future__ import annotations
@@ -80,14 +81,21 @@ def update_catalog(catalog: Catalog) -> None:
         entry.flags &= {"fuzzy"}  # Babel would add a format flag to nearly every entry.
 
 
+def write_compiled_catalogs() -> None:
+    for path in (LEGACY_CATALOG_PATH, CATALOG_PATH):
+        path.write_bytes(compile_catalog(read_catalog(path.with_suffix(".po"))))
+
+
 def main() -> int:
+    if sys.argv[1:] == ["--compile"]:
+        write_compiled_catalogs()
+        return 0
     catalog = read_catalog()
     update_catalog(catalog)
     output = io.BytesIO()
     write_po(output, catalog, width=0)
     SOURCE_PATH.write_bytes(_UNUSED_HEADERS.sub(b"", output.getvalue()))
-    CATALOG_PATH.write_bytes(compile_catalog(catalog))
-    LEGACY_CATALOG_PATH.write_bytes(compile_catalog(read_catalog(LEGACY_CATALOG_PATH.with_suffix(".po"))))
+    write_compiled_catalogs()
     pending = [entry.context for entry in catalog if entry.context and (entry.fuzzy or not entry.string)]
     for code in pending:
         print(f"{SOURCE_PATH.relative_to(ROOT)}: translate {code}, and remove its fuzzy flag if it has one")

@@ -1,7 +1,7 @@
-"""The build backend of hasys. It builds the web UI and the online help, and then delegates to setuptools.
+"""The build backend of hasys. It builds the web UI, the online help and the Korean catalogs, then calls setuptools.
 
 Installing from a clone or a Git URL therefore requires Node.js. If the machine has no recent enough version, Node.js
-is added as a build-only dependency, as MkDocs always is. An sdist and a wheel contain the built UI and help.
+is added as a build-only dependency, as MkDocs and Babel always are. An sdist and a wheel contain the built files.
 """
 
 from __future__ import annotations
@@ -17,12 +17,7 @@ from typing import Any
 
 import nodejs
 from setuptools import build_meta
-from setuptools.build_meta import (
-    build_editable,
-    get_requires_for_build_editable,
-    prepare_metadata_for_build_editable,
-    prepare_metadata_for_build_wheel,
-)
+from setuptools.build_meta import prepare_metadata_for_build_editable, prepare_metadata_for_build_wheel
 
 __all__ = [
     "build_editable",
@@ -42,11 +37,21 @@ _STEPS = (("run", "generate"), ("run", "build"))
 
 
 def get_requires_for_build_wheel(settings: Any = None) -> list[str]:
-    return [*build_meta.get_requires_for_build_wheel(settings), *_node(), *_mkdocs()]
+    return [*build_meta.get_requires_for_build_wheel(settings), *_node(), *_tools("mkdocs", "babel")]
 
 
 def get_requires_for_build_sdist(settings: Any = None) -> list[str]:
-    return [*build_meta.get_requires_for_build_sdist(settings), *_node(), *_mkdocs()]
+    return [*build_meta.get_requires_for_build_sdist(settings), *_node(), *_tools("mkdocs", "babel")]
+
+
+def get_requires_for_build_editable(settings: Any = None) -> list[str]:
+    return [*build_meta.get_requires_for_build_editable(settings), *_tools("babel")]
+
+
+def build_editable(folder: str, settings: Any = None, metadata: str | None = None) -> str:
+    if not _is_unpacked():
+        _build_catalogs()
+    return build_meta.build_editable(folder, settings, metadata)
 
 
 def build_wheel(folder: str, settings: Any = None, metadata: str | None = None) -> str:
@@ -66,25 +71,29 @@ def _node() -> list[str]:
     return [] if _is_unpacked() or nodejs.is_here() else [nodejs.PACKAGE]
 
 
-def _mkdocs() -> list[str]:
-    """Return the requirements for building the online help."""
+def _tools(*prefixes: str) -> list[str]:
+    """Return the development requirements whose names begin with one of the prefixes."""
     if _is_unpacked():
         return []
     development = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["dependency-groups"]["dev"]
-    return [requirement for requirement in development if requirement.startswith("mkdocs")]
+    return [requirement for requirement in development if requirement.startswith(prefixes)]
 
 
-def _build_help() -> None:
-    # The versions are not locked here, and a new warning of a later MkDocs must not prevent an installation.
-    command = [sys.executable, "-m", "tools.manual", "--no-strict"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+def _run_tool(product: str, *arguments: str) -> None:
+    done = subprocess.run([sys.executable, "-m", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise SystemExit(f"cannot build the online help of the web manager:\n{done.stdout}{done.stderr}")
+        raise SystemExit(f"cannot build {product}:\n{done.stdout}{done.stderr}")
+
+
+def _build_catalogs() -> None:
+    _run_tool("the Korean catalogs", "tools.messages", "--compile")
 
 
 def _with_page(build: Callable[[], str]) -> str:
     if not _is_unpacked():
-        _build_help()
+        _build_catalogs()
+        # The versions are not locked here, and a new warning of a later MkDocs must not prevent an installation.
+        _run_tool("the online help of the web manager", "tools.manual", "--no-strict")
         shutil.rmtree(PAGE.parent, ignore_errors=True)
         npm, environment = _npm()
         for step in _STEPS if _is_installed() else (_INSTALL, *_STEPS):

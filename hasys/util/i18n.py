@@ -19,7 +19,7 @@ from hasys.model.terms import standard_term
 from hasys.util.i18n_english_text_matching import TemplateMatcher
 
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
-"""The compiled catalog, which ``make korean`` builds from ``ko.po``."""
+"""The compiled catalog, which each build compiles from ``ko.po``."""
 LEGACY_CATALOG_PATH = CATALOG_PATH.with_name("ko_legacy.mo")
 """The translations of the messages that versions without codes wrote."""
 PLACEHOLDER = re.compile(r"\{(\w+)(?:![rsa])?(?::[^{}]*)?\}")
