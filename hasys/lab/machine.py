@@ -168,9 +168,11 @@ class Machine:
         self._init_pid = _only_child(self._unshare.pid)
 
     def power_off(self) -> None:
-        """Cut the power: take the links down, kill every process, then discard the network namespace."""
+        """Cut the power: freeze the machine, take its links down, kill it, and discard its network namespace."""
         if self._unshare is None:
             raise LabError(f"{self.name} is already off")
+        # A machine without power neither sees its links go down nor closes its connections.
+        cgroup.freeze(str(self.cgroup))
         self.switch.carrier(self.ports, up=False)
         self._halt()
         self.switch.disconnect(self.ports)

@@ -60,6 +60,15 @@ def test_machine_has_own_hostname_processes_run_directory_and_cgroups(lab: Lab) 
     assert "1" in n1.run("ps", "-e", "-o", "pid=").split()
 
 
+def test_machine_does_not_see_its_links_go_down_when_it_loses_power(lab: Lab) -> None:
+    n1 = lab.machine("n1", 1, IDLE_COMMAND)
+    watch = "echo up; while read -r carrier </sys/class/net/eth0/carrier && [ $carrier = 1 ]; do :; done; echo down"
+    with n1.spawn("sh", "-c", watch, output=subprocess.PIPE).stdout as seen:
+        assert seen.readline() == b"up\n"
+        lab.power_off("n1")
+        assert seen.read() == b""
+
+
 def test_machine_has_own_shared_memory_and_loses_it_with_its_power(lab: Lab) -> None:
     n1, n2 = lab.machine("n1", 1, IDLE_COMMAND), lab.machine("n2", 2, IDLE_COMMAND)
     namespaces = {os.readlink(f"/proc/{pid}/ns/ipc") for pid in (os.getpid(), n1.init, n2.init)}
