@@ -34,4 +34,4 @@ jobs:
           docker run --rm --init --privileged --cgroupns=host \
             --volume /sys/fs/cgroup:/sys/fs/cgroup --volume /dev:/dev --volume /tmp --volume /var/tmp \
             --volume "$PWD:/checkout:ro" --env LANG=C.UTF-8 debian:12 \
-            sh -ec 'cp -R /checkout /srv/hasys && exec /srv/hasys/.ci/run'
+            sh -ec 'cp -R /checkout /hasys && exec /hasys/.ci/run'
