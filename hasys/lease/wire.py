@@ -21,7 +21,7 @@ from typing import Any, NoReturn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import from_hex, to_hex
-from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault, restore_link_fault_code
 from hasys.model.value_class import value_class
 
 MAX_DATAGRAM_BYTES = 60_000
@@ -479,9 +479,8 @@ class JsonDecoder:
             if type(level) is not int or level not in tuple(FaultLevel):
                 self.refuse("expected a fault")
             names = tuple(self.text(name) for name in self.bounded_list(unreachable))
-            faults.append(
-                InterfaceFault(self.text(interface), FaultLevel(level), self.text(text), names, self.flag(gateway))
-            )
+            text = restore_link_fault_code(self.text(interface), self.text(text))
+            faults.append(InterfaceFault(interface, FaultLevel(level), text, names, self.flag(gateway)))
         return tuple(faults)
 
     def text(self, value: object) -> str:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from enum import IntEnum, StrEnum
+from enum import Enum, IntEnum, StrEnum, auto
 
 from hasys.model.coded_messages import msg
+from hasys.model.compat import format_link_fault
 from hasys.model.value_class import value_class
 
 
@@ -26,6 +27,29 @@ class FaultLevel(IntEnum):
 
 SEVERE_LEVEL = FaultLevel.SILENT
 """The lowest level at which no client can be served."""
+
+
+class LinkProblem(Enum):
+    """The causes of a fault of level ``LINK``."""
+
+    MISSING = auto()
+    DOWN = auto()
+    NO_CARRIER = auto()
+
+    def describe(self, interface: str) -> str:
+        match self:
+            case LinkProblem.MISSING:
+                detail = msg("network.link_missing", "does not exist")
+            case LinkProblem.DOWN:
+                detail = msg("network.link_down", "is down: ip link set {name} up", name=interface)
+            case LinkProblem.NO_CARRIER:
+                detail = msg("network.link_no_carrier", "has no carrier: cable or switch port")
+        return format_link_fault(interface, detail)
+
+
+def restore_link_fault_code(interface: str, text: str) -> str:
+    """Return the text of a fault with its message code, which a keep-alive has no field for."""
+    return next((known for problem in LinkProblem if (known := problem.describe(interface)) == text), text)
 
 
 def bgp_interface(ip_version: int) -> str:

@@ -23,10 +23,9 @@ from anyio import to_thread
 from anyio.lowlevel import checkpoint
 
 from hasys.linux.neighbor_discovery import ArpListener, NdpListener, NeighborListener
-from hasys.model import compat
 from hasys.model.arp import ArpClaim
 from hasys.model.coded_messages import msg
-from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault, LinkProblem
 from hasys.model.value_class import value_class
 from hasys.monitors import default_gateways
 from hasys.monitors.interface_health import InterfaceHealth, Neighbor
@@ -339,14 +338,12 @@ class NetworkMonitor:
     def _link_error(self, name: str) -> str:
         link = self._links.link(name)
         if link is None:
-            return compat.format_link_fault(name, msg("network.link_missing", "does not exist"))
+            return LinkProblem.MISSING.describe(name)
         if fault := alternative_name_fault(name, link):
             return fault
         if not link.up:
-            return compat.format_link_fault(name, msg("network.link_down", "is down: ip link set {name} up", name=name))
-        if link.carrier:
-            return ""
-        return compat.format_link_fault(name, msg("network.link_no_carrier", "has no carrier: cable or switch port"))
+            return LinkProblem.DOWN.describe(name)
+        return "" if link.carrier else LinkProblem.NO_CARRIER.describe(name)
 
 
 def _send_probe(state: _MonitoredInterface, target: str, mac: bytes, *, anonymous: bool = False) -> bool:

@@ -1,8 +1,7 @@
 """Test that messages keep their codes on the way from the process that writes them to the user.
 
 A text without a code is translated only if it happens to match a template, so a lost code shows up as English in
-Korean output. The tests share one cluster and run in order. Each one provokes a situation and checks all that the API
-then returns.
+Korean output. The tests provoke situations on one cluster, and check all that the API then returns.
 """
 
 from __future__ import annotations
@@ -143,7 +142,16 @@ def cluster() -> Iterator[Cluster]:
         yield new_cluster
 
 
-def test_failed_start_and_failed_monitor_are_coded(cluster: Cluster) -> None:
+def test_refused_operation_and_invalid_manifest_are_reported_in_korean(cluster: Cluster) -> None:
+    with pytest.raises(CommandFailed) as refused:
+        run_in_korean(cluster, "switchover", "shop", "--to", "n3")
+    assert_korean(refused.value.said)
+    with pytest.raises(CommandFailed) as invalid:
+        run_in_korean(cluster, "apply", "-f", "-", feed=group_manifest("other", {"n9": 100}))
+    assert_korean(invalid.value.said)
+
+
+def test_failures_switchover_and_failover_are_coded(cluster: Cluster) -> None:
     cluster.apply(monitor_manifest())
     no_retries = {"after": [], "restart": {"retries": 0}}
     application = application_manifest(["sh", "-c", FAILING_SCRIPT], "batch-app", "batch", no_retries)
@@ -154,25 +162,12 @@ def test_failed_start_and_failed_monitor_are_coded(cluster: Cluster) -> None:
     assert any(PROGRAM_OUTPUT in message.arguments.get("output", "") for message in messages)
     assert_korean_status_and_events(cluster)
 
-
-def test_refused_operation_and_invalid_manifest_are_reported_in_korean(cluster: Cluster) -> None:
-    with pytest.raises(CommandFailed) as refused:
-        run_in_korean(cluster, "switchover", "shop", "--to", "n3")
-    assert_korean(refused.value.said)
-    with pytest.raises(CommandFailed) as invalid:
-        run_in_korean(cluster, "apply", "-f", "-", feed=group_manifest("other", {"n9": 100}))
-    assert_korean(invalid.value.said)
-
-
-def test_switchover_is_coded(cluster: Cluster) -> None:
     cluster.hasys("delete", "-f", "-", feed=monitor_manifest())
     assert cluster.wait_redundant("shop") == "n1"
     assert_korean(run_in_korean(cluster, "switchover", "shop", "--to", "n2"))
     assert cluster.wait_redundant("shop") == "n2"
     assert_all_coded(cluster)
 
-
-def test_failover_after_power_loss_is_coded(cluster: Cluster) -> None:
     cluster.lab.power_off(cluster.wait_redundant("shop"))
     cluster.wait_running("shop", active="n1")
     assert_all_coded(cluster)

@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 
 from hasys.lease import wire
 from hasys.lease.wire import DatagramRefused, Grant, GuardHealth, KeepAlive, LeaderHint, decode, derive_key, encode
+from hasys.model.coded_messages import encode_codes
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
-from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault, LinkProblem
 from tests.proofs import proves
 from tests.support.messages import pattern
 
@@ -286,3 +287,11 @@ def test_hole_6_one_farm_fits_one_packet_and_max_farms_fit_one_datagram() -> Non
         lingering=tuple((*row, True) for row in held),
     )
     assert len(encode(keepalive, KEY)) < wire.MAX_DATAGRAM_BYTES
+
+
+@pytest.mark.parametrize("problem", LinkProblem)
+def test_link_fault_arrives_with_its_message_code(problem):
+    fault = InterfaceFault("eth0", FaultLevel.LINK, problem.describe("eth0"))
+    sent = replace(KEEPALIVE, health=GuardHealth(networks=(fault,)))
+    (received,) = decode(encode(sent, KEY), "c1", lambda node: KEY).health.networks
+    assert encode_codes(received.text) == encode_codes(fault.text) != ""
