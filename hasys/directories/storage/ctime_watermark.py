@@ -18,12 +18,16 @@ from zlib import crc32
 
 from hasys.directories.storage import incarnation
 from hasys.linux import procfs
+from hasys.util.waiting import wait_until
 
 SECOND_NS = 10**9
 INTERVAL_SECONDS = 0.2
 """The time between two updates of the watermark."""
 FINISH_TIMEOUT_SECONDS = 3.0
 """How long an exiting worker waits for its final watermark. A busy disk can delay it by a journal commit."""
+_CLOCK_REALTIME_COARSE = 5
+"""The clock from which the kernel takes ctimes. It lags behind the exact time by a timer tick or more."""
+_COARSE_CLOCK_WAIT_SECONDS = 0.1
 _ATTRIBUTE = "trusted.hasys.watermark"
 _FORMAT = Struct(">qqI?")
 
@@ -98,9 +102,14 @@ def write(metadata: int, mark: Watermark) -> None:
 
 
 def advance(metadata: int, boot: int, final: bool = False) -> None:
-    """Set the watermark to the current time, so that file changes until now count as made by hasys."""
+    """Set the watermark to the current time, so that file changes until now count as made by hasys.
+
+    With ``final``, return only when every further change gets a later ctime.
+    """
     earlier, now = read(metadata), time.time_ns()
     write(metadata, Watermark(now, max(now, earlier.highest if earlier else 0), boot, final))
+    if final:
+        wait_until(lambda: time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) > now, _COARSE_CLOCK_WAIT_SECONDS, 0.001)
 
 
 class Heartbeat:

@@ -81,6 +81,19 @@ def protect_at_boot(node: Node, *paths: Path, hidden: bool = False) -> None:
     boot_views.mount_all(data_dir(node), node.run_dir, directories)
 
 
+def test_change_right_after_the_final_watermark_has_a_later_ctime(tmp_path: Path) -> None:
+    directory = os.open(tmp_path, os.O_RDONLY)
+    try:
+        for number in range(20):
+            ctime_watermark.advance(directory, 1, final=True)
+            (file := tmp_path / str(number)).touch()
+            mark = ctime_watermark.read(directory)
+            assert mark is not None
+            assert file.stat().st_ctime_ns > mark.highest
+    finally:
+        os.close(directory)
+
+
 @pytest.mark.parametrize("hidden", [False, True])
 def test_boot_view_stops_writes_and_conceals_no_earlier_change(pair: Environment, hidden: bool) -> None:
     n1, n2 = pair.nodes
