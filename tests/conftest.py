@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 pytest.register_assert_rewrite("tests.support")  # It must precede the first import from that package.
 
 from tests.support import blocking, loops  # noqa: E402
+from tests.support.dependencies import needs_lab  # noqa: E402
 from tests.support.waiting import InstantClock  # noqa: E402
 
 pytest_plugins = ["tests.results", "tests.sample", "tests.skips", "tests.smoke"]
@@ -45,7 +46,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
     The check is process-wide, and the lab's tests block on purpose. ``make deep`` therefore runs them first.
     """
-    if "/kernel/" not in item.nodeid and not item.nodeid.startswith("tests/e2e/"):
+    if not needs_lab(item.nodeid):
         blocking.forbid()
 
 
