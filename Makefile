@@ -21,7 +21,7 @@ HELP   := hasys/manager/help/index.html.gz
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: test-setup fast fast-tests sources $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
+.PHONY: test-setup ci-setup quick static web-and-docs $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
 
 # Prints the targets whose description matches $(1), without the prefix of the description.
 list = awk -F':.*\#\# ' '/^[a-z0-9-]+:.*\#\# / && $(1) {sub(/^(suite|tool): /, "", $$2); printf "  %-18s %s\n", $$1, $$2}' \
@@ -51,6 +51,10 @@ setup: $(STAMP)  ## install the Python environment in .venv
 test-setup: $(STAMP)  # Without root, the tests whose programs are missing are skipped.
 	@sh tools/debian.sh --if-root $(APT)
 
+ci-setup: $(STAMP)
+	@sh tools/debian.sh $(APT) $(PACEMAKER) $(PATRONI) chromium-headless-shell mariadb-server
+	@sh tools/postgresql.sh 17
+
 demo: $(STAMP)  ## run a cluster on this machine and show a failover (root)
 	@sh tools/debian.sh $(APT_DEMO) $(if $(filter --data,$(ARGS)),postgresql)
 	@$(BIN)/hasys demo $(ARGS)
@@ -62,26 +66,28 @@ page: $(STAMP) web $(HELP)  ## run the demo in the web manager, where you inject
 # An unexpected skip is a failure: see tests/skips.py.
 test: export HASYS_STRICT_SKIPS := 1
 
-test: $(STAMP)  ## run everything that CI runs, including a short test of every feature (root)
-	@sh tools/debian.sh $(APT) $(PACEMAKER) $(PATRONI) chromium-headless-shell mariadb-server
-	@sh tools/postgresql.sh 17
-	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
-	@$(MAKE) --no-print-directory --keep-going lab browser overload
+test: $(STAMP)  ## run the static checks, the unit tests and the simulations (no root)
+	@$(MAKE) --no-print-directory --keep-going --jobs=2 SIDES=1 quick static
 
-# tools/checks/steps.py lists the steps of these two targets. Each skips what has passed on the same commit.
-release-check: test-setup  ## test every feature once, as a release requires (root, hours); STEPS="deep long" ARGS=--status
+test-changed: $(STAMP)  ## run the tests that cover your uncommitted changes; BASE=origin/main includes commits
+	@$(BIN)/python -m tests.changed --base "$(or $(BASE),HEAD)" $(ARGS)
+
+# tools/checks/steps.py lists the steps of these three targets. Each skips what has passed on the same sources.
+ci: ci-setup  ## run what CI runs after `make test`: real processes, clusters and a browser (root); STEPS=lab ARGS=--status
+	@$(BIN)/python -m tools.checks ci $(STEPS) --make "$(MAKE)" $(ARGS)
+
+release-check: ci-setup  ## test every feature once, as a release requires (root, hours); STEPS="deep long" ARGS=--status
 	@$(BIN)/python -m tools.checks release $(STEPS) --make "$(MAKE)" $(ARGS)
 
-test-all: test-setup  ## run the suites that `make test` omits, oldest result first (root); ARGS="--minutes 480" SUITES="deep long"
+test-all: test-setup  ## run the suites that CI omits, oldest result first (root); ARGS="--minutes 480" SUITES="deep long"
 	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
 	@$(BIN)/python -m tools.checks rotation $(SUITES) --make "$(MAKE)" $(ARGS)
 
-# The clusters of `make lab` have one-second leases, and three of them saturate two cores. These two targets therefore
-# run before the lab, in parallel with each other.
-fast:  # The tests follow the web build, because npm writes so much that a store waiting for fsync can lose its lease.
-	@$(MAKE) SIDES= web web-check fast-tests
-sources:
-	@nice -n 10 $(MAKE) SIDES= ARGS= check docs
+# Only these two targets run their parts in parallel. The clusters of the others have one-second leases.
+static:
+	@nice -n 10 $(MAKE) --keep-going SIDES= ARGS= check
+web-and-docs: $(STAMP)
+	@$(MAKE) --keep-going --jobs=2 --output-sync=target SIDES=1 ARGS= web web-check docs
 ifneq ($(SIDES),1)
 .NOTPARALLEL:
 endif
@@ -100,19 +106,26 @@ types: $(STAMP)  ## tool: run mypy in strict mode
 layers: $(STAMP)  ## tool: check the import contracts
 	@$(BIN)/lint-imports
 
-# The CPU-bound tests come last. Earlier tests often wait, and the other worker can use that time.
-INTEGRATION := tests/integration '--ignore-glob=*/kernel' tests/project tests/compatibility tests/conformance \
-	tests/chaos tests/security tests/fuzz tests/models tests/scenarios tests/sim
-FAST := $(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep"
+# A test in QUICK needs no root and no server, and never waits for the real clock.
+QUICK := tests/unit tests/project tests/compatibility tests/fuzz tests/scenarios tests/sim
+INTEGRATION := tests/integration '--ignore-glob=*/kernel' tests/conformance tests/chaos tests/security tests/models
+# The report has the result and the duration of every test.
+PYTEST = $(BIN)/pytest -q --durations=25 --junitxml=out/reports/$@.xml
+FAST = $(PYTEST) -n 2 --dist worksteal -m "not deep"
 
-unit: $(STAMP)  ## run the pure tests, which use no real processes, sockets or TLS
+quick: $(STAMP)
+	@$(FAST) $(QUICK) $(ARGS)
+
+unit: $(STAMP)  ## run only the unit tests of `make test`
 	@$(FAST) tests/unit $(ARGS)
 
-integration: test-setup  ## run the other tests that need no cluster: processes, TLS, simulations, project checks
+integration: test-setup  ## run the tests with real processes, sockets and servers that need no cluster, and the models
 	@$(FAST) $(INTEGRATION) $(ARGS)
 
-fast-tests: test-setup  # One pytest run for both targets keeps the two workers busy until the end.
-	@$(FAST) tests/unit $(INTEGRATION)
+coverage: test-setup  ## tool: record which source files the tests without a cluster run, for `make test-changed`
+	@rm -rf out/coverage
+	-@$(FAST) -p tests.coverage_map --timeout 0 $(QUICK) $(INTEGRATION) $(ARGS)
+	@$(BIN)/python -m tests.coverage_map
 
 ALL_SUITES = $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# suite: .*/\1/p' $(MAKEFILE_LIST))
 
@@ -126,7 +139,7 @@ sim: $(STAMP)  ## suite: simulate the store in virtual time under every fault (l
 sim-leases: $(STAMP)  ## suite: simulate the lease protocol in virtual time, with random histories (long)
 	@$(BIN)/python -m tests.sim.grants $(ARGS)
 
-histories: $(STAMP)  ## suite: every simulation of `make integration`, with 30 times as many histories (long); TIMES=30
+histories: $(STAMP)  ## suite: every simulation of `make test`, with 30 times as many histories (long); TIMES=30
 	@HASYS_TIMES=$(or $(TIMES),30) $(BIN)/pytest -q -n 2 --dist worksteal --timeout 0 tests/sim tests/scenarios $(ARGS)
 
 linearize: test-setup  ## suite: check that real stores are linearizable under faults (long); ARGS="--minutes 10 --seed 1"
@@ -231,7 +244,7 @@ OWN_TARGET := $(addprefix tests/e2e/,ansible applications arbiter arm64 browser 
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
-LAB := $(BIN)/pytest -q --durations=25 -n 3 --dist loadfile --no-loadscope-reorder
+LAB = $(PYTEST) -n 3 --dist loadfile --no-loadscope-reorder
 
 lab: test-setup  ## suite: the short tests of clusters and kernel drivers, in namespaces (root)
 	@$(LAB) -m "(smoke or not (deep or long)) and not exclusive" $(KERNELS)
@@ -240,7 +253,7 @@ kernel: test-setup  ## suite: only the kernel drivers of `make lab`, without who
 	@$(LAB) -m "not (deep or long or exclusive)" $(DRIVERS) $(ARGS)
 
 overload: test-setup  ## suite: the tests that saturate this machine or need it idle; run nothing else meanwhile (root)
-	@$(BIN)/pytest -q -m exclusive $(KERNELS)
+	@$(PYTEST) -m exclusive $(KERNELS)
 
 deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI) \
@@ -432,7 +445,7 @@ $(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
 
 browser: test-setup $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
-	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
+	@$(PYTEST) -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
 
 pictures: test-setup web  ## tool: regenerate the screenshots of the web manager's manual (root)
 	@sh tools/debian.sh chromium-headless-shell

@@ -1,4 +1,4 @@
-"""Check that the tests of ``make test`` detect one-line bugs: ``python -m tests.planted_bugs [NAME...]``, as root.
+"""Check that the tests of CI detect one-line bugs: ``python -m tests.planted_bugs [NAME...]``, as root.
 
 Each bug is planted in a copy of the sources. It counts as detected if a test fails with it and passes without it.
 """

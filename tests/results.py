@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tools.checks.results import STEP_VARIABLE, Result, StepLog
+from tests.support.dependencies import may_read_prose
+from tools.checks.results import PROSE_VARIABLE, STEP_VARIABLE, Result, StepLog
 
 
 @dataclass
@@ -29,8 +30,8 @@ def _file_of(node_id: str) -> str:
 class Recorder:
     """The plugin. With pytest-xdist, the workers select the tests, and the controller records the results."""
 
-    def __init__(self, log: StepLog, *, is_worker: bool) -> None:
-        self._log, self._is_worker = log, is_worker
+    def __init__(self, log: StepLog, root: Path, *, is_worker: bool) -> None:
+        self._log, self._root, self._is_worker = log, root, is_worker
         self._passed = {key for key, result in log.files().items() if result.passed}
         # One step can run a file several times: with other marks, on each PostgreSQL, or with each Python.
         self._settings = [sys.prefix, os.environ.get("HASYS_POSTGRESQL", "")]
@@ -42,13 +43,15 @@ class Recorder:
             self._runs.setdefault(_file_of(id), _FileRun()).ids.add(id)
 
     def _selection(self, file: str) -> str:
-        return hashlib.sha256(repr([self._settings, sorted(self._runs[file].ids)]).encode()).hexdigest()[:16]
+        prose = os.environ.get(PROSE_VARIABLE) if may_read_prose(file, self._root) else None
+        return hashlib.sha256(repr([self._settings, prose, sorted(self._runs[file].ids)]).encode()).hexdigest()[:16]
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
         yield
         self._expect(item.nodeid for item in items)
-        passed = {file for file in self._runs if (file, self._selection(file)) in self._passed}
+        known = self._runs.keys() & {file for file, _ in self._passed}
+        passed = {file for file in known if (file, self._selection(file)) in self._passed}
         items[:] = [item for item in items if _file_of(item.nodeid) not in passed]
         self._omitted = len(passed)
         if self._is_worker:
@@ -87,4 +90,5 @@ class Recorder:
 def pytest_configure(config: pytest.Config) -> None:
     # A pytest that a test starts is part of that test.
     if (path := os.environ.get(STEP_VARIABLE)) and "PYTEST_CURRENT_TEST" not in os.environ:
-        config.pluginmanager.register(Recorder(StepLog(Path(path)), is_worker=hasattr(config, "workerinput")))
+        recorder = Recorder(StepLog(Path(path)), config.rootpath, is_worker=hasattr(config, "workerinput"))
+        config.pluginmanager.register(recorder)

@@ -1,6 +1,6 @@
-"""The tests that the release check adds to ``make test``. ``HASYS_SAMPLE=1`` deselects all others.
+"""The tests that the release check adds to CI. ``HASYS_SAMPLE=1`` deselects all others.
 
-Where ``make test`` runs no test of a file, the sample has the file's first test. The suites of :data:`CHOSEN` are too
+Where CI runs no test of a file, the sample has the file's first test. The suites of :data:`CHOSEN` are too
 slow for that, so their tests are listed explicitly.
 """
 
@@ -62,13 +62,13 @@ PATTERNS = (
 )
 
 
-def _is_in_make_test(item: pytest.Item) -> bool:
+def _is_in_ci(item: pytest.Item) -> bool:
     marks = {mark.name for mark in item.iter_markers()}
     return bool(marks & {"smoke", "exclusive"}) or not marks & {"deep", "long"}
 
 
 def _sample(items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:
-    covered = {item.path for item in items if _is_in_make_test(item)}
+    covered = {item.path for item in items if _is_in_ci(item)}
     listed = tuple(f"tests/e2e/{directory}/" for directory in CHOSEN)
     for item in items:
         is_first = item.path not in covered and not item.nodeid.startswith(listed)

@@ -1,4 +1,4 @@
-"""Turn unexpected skips into failures if ``HASYS_STRICT_SKIPS=1``, which ``make test`` and ``make test-all`` set.
+"""Turn unexpected skips into failures if ``HASYS_STRICT_SKIPS=1``, which CI and ``make test-all`` set.
 
 Otherwise a missing package or privilege would silently remove tests from a passing run.
 """

@@ -1,4 +1,4 @@
-"""The tests that represent each feature in ``make test``, although they are marked ``deep`` or ``long``.
+"""The tests that represent each feature in CI, although they are marked ``deep`` or ``long``.
 
 They receive the ``smoke`` mark during collection. tests/project/test_suites.py checks that every listed test exists.
 """
@@ -26,7 +26,7 @@ EXCLUSIVE = (
     "tests/integration/directories/kernel/test_disks.py::test_a_replica_whose_disk_hangs_is_dropped_before_the_slow_timeout",
     "tests/integration/directories/kernel/test_views.py::test_replica_is_fully_compared_after_its_view_was_made_writable",
 )
-"""The tests that ``make test`` runs last, with nothing else running.
+"""The tests that CI runs last, with nothing else running.
 
 The first one overloads the entire machine. The others pass only on a machine that is not overloaded.
 """

@@ -1,4 +1,4 @@
-"""Test that the release check resumes, and never takes a partial or an outdated run for a complete one."""
+"""Test that CI and the release check resume, and never take a partial or an outdated run for a complete one."""
 
 import os
 import re
@@ -9,8 +9,8 @@ import pytest
 
 from tests import ROOT
 from tests.planted_bugs import BUGS
-from tools.checks.results import STEP_VARIABLE, Result, StepLog
-from tools.checks.steps import unfinished_release_steps
+from tools.checks.results import PROSE_VARIABLE, STEP_VARIABLE, Result, StepLog
+from tools.checks.steps import CI, unfinished_release_steps
 
 BUILD = "packages --check deb rpm python"
 ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -119,3 +119,38 @@ def test_every_planted_bug_fits_the_source():
     for name, bug in BUGS.items():
         assert (ROOT / "hasys" / bug.file).read_text("utf-8").count(bug.correct) == 1, name
         assert all((ROOT / "tests" / test.partition("::")[0]).exists() for test in bug.tests.split()), name
+
+
+def test_ci_continues_after_a_failure_and_the_release_check_reuses_its_results(project):
+    (project / "out/integration").write_text("exit 1")
+    assert check(project, "ci") == (1, list(CI))
+    assert set(unfinished_release_steps(project)) & set(CI) == {"integration"}
+    (project / "out/integration").unlink()
+    assert check(project, "ci") == (0, ["integration"])
+
+
+def test_changed_page_voids_only_the_steps_that_may_read_it(project):
+    assert sorted(step.split()[0] for step in check(project, "release", "sim", "lab")[1]) == ["lab", "sim"]
+    (project / "README.md").write_text("corrected")
+    commit(project, "first")
+    assert check(project, "release", "sim", "lab")[1] == ["lab"]
+
+
+def test_changed_page_repeats_only_the_lab_files_that_may_read_it(tmp_path):
+    files = {
+        "tests/e2e/guide.py": "PAGE = 'guides/install.md'",
+        "tests/e2e/test_guide.py": "def test_guide():\n    if False: import tests.e2e.guide",
+        "tests/e2e/test_failover.py": "'''See docs/failover.md.'''\ndef test_failover(): pass",
+        "tests/unit/test_search.py": "def test_search(): pass",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+
+    def run(prose):
+        variables = {STEP_VARIABLE: str(tmp_path / "log"), PROSE_VARIABLE: prose}
+        command = [sys.executable, "-P", "-m", "pytest", "-rp", "-p", "tests.results"]
+        output = subprocess.check_output(command, cwd=tmp_path, env=ENVIRONMENT | variables, text=True)
+        return re.findall(r"^PASSED .*::test_(\w+)", output, re.M)
+
+    assert [run("first"), run("first"), run("second")] == [["failover", "guide", "search"], [], ["guide", "search"]]

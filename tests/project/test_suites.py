@@ -1,6 +1,4 @@
-"""Check that ``make test`` and ``make test-all`` together run every test, and that ``make test`` covers every
-feature.
-"""
+"""Check that CI and ``make test-all`` together run every test, and that CI covers every feature."""
 
 from __future__ import annotations
 
@@ -18,19 +16,22 @@ from tests import ROOT, sample, smoke
 from tests.proofs import proofs
 from tests.support.makefile import PytestRun, dry_run, pytest_runs
 
+CI_TARGETS = re.findall(r"^make (\S+)", (ROOT / ".ci/run").read_text("utf-8"), re.M)
 VM_ONLY_CLAIMS = {"row-32"}
-"""The claims that can be tested only in a VM, so ``make test`` has no test for them. row-32 pauses an entire
-machine.
-"""
+"""The claims that can be tested only in a VM, so CI has no test for them. row-32 pauses an entire machine."""
 NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
-    "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots", "release-check",
+    "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots", "release-check", "ci",
 }  # fmt: skip
 SUBSET_TARGETS = {
-    "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
-    "two-nodes", "upgrade", "adoption",
+    "unit", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
+    "two-nodes", "upgrade", "adoption", "test-changed", "coverage",
 }  # fmt: skip
 """The targets that only select a subset of the tests that other targets run."""
+
+
+def ci_runs() -> list[PytestRun]:
+    return [run for target in CI_TARGETS for run in pytest_runs(target)]
 
 
 def possible_marks(directory: Path) -> set[str]:
@@ -43,7 +44,7 @@ def possible_marks(directory: Path) -> set[str]:
 
 
 def test_every_test_is_run_for_any_combination_of_marks() -> None:
-    runs = [*pytest_runs("test"), *pytest_runs("test-all")]
+    runs = [*ci_runs(), *pytest_runs("test-all")]
     selecting_marks = {word for run in runs for word in re.findall(r"\w+", run.expression)}
     assert {"deep", "long", "smoke"} <= selecting_marks
     directories = {file.parent for pattern in ("test_*.py", "*_test.py") for file in (ROOT / "tests").rglob(pattern)}
@@ -57,10 +58,25 @@ def test_every_test_is_run_for_any_combination_of_marks() -> None:
     assert not_run == []
 
 
-def test_every_test_target_is_part_of_make_test_or_make_test_all() -> None:
+def test_ci_runs_no_test_twice() -> None:
+    files = [file.relative_to(ROOT).as_posix() for file in (ROOT / "tests").rglob("test_*.py")]
+    runs = ci_runs()
+    assert {sum(run.selects(file, ()) for run in runs) for file in files} == {0, 1}
+
+
+def test_make_test_needs_no_root_and_no_server() -> None:
+    """A test that only root can run would pass in CI, and fail as an unexpected skip for an ordinary user."""
+    assert "tools/debian.sh" not in dry_run("test")
+    (run,) = pytest_runs("test")
+    files = [file for path in run.paths for file in (ROOT / path).rglob("*.py") if file != Path(__file__)]
+    skipping = re.compile(r"\b(skipif|importorskip|pytest\.skip)\(")
+    assert [file for file in files if skipping.search(file.read_text("utf-8"))] == [], "move it to tests/integration"
+
+
+def test_every_test_target_is_part_of_ci_or_make_test_all() -> None:
     documented = set(re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
     traced = subprocess.run(
-        ["make", "--dry-run", "--always-make", "--trace", "test", "test-all"],
+        ["make", "--dry-run", "--always-make", "--trace", *CI_TARGETS, "test-all"],
         cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C"}, capture_output=True, text=True, check=True,
     ).stdout  # fmt: skip
     run = set(re.findall(r"target '([a-z0-9-]+)'", traced)) | {"check"}  # The check target has only prerequisites.
@@ -87,17 +103,17 @@ def test_every_randomized_test_program_is_started_by_make_test_all() -> None:
 
 
 @pytest.mark.timeout(600)
-def test_make_test_covers_every_proven_claim() -> None:
-    """Collect the tests that ``make test`` selects.
+def test_ci_covers_every_proven_claim() -> None:
+    """Collect the tests that CI selects.
 
     They cannot be skipped, so a passing run demonstrates each claim.
     """
     tests_by_claim = {id: [proof.node_id() for proof in claim_proofs] for id, claim_proofs in proofs().items()}
     files = {name.partition("::")[0] for name in itertools.chain(smoke.NODE_IDS, *tests_by_claim.values())}
-    collected = {id for run in pytest_runs("test") for id in run.collect(files)}
+    collected = {id for run in ci_runs() for id in run.collect(files)}
     selected = collected | {id.partition("[")[0] for id in collected} | {id.partition("::")[0] for id in collected}
 
-    assert smoke.NODE_IDS - collected == set(), "tests/smoke.py names tests that 'make test' does not run"
+    assert smoke.NODE_IDS - collected == set(), "tests/smoke.py names tests that CI does not run"
     assert {id for id, names in tests_by_claim.items() if selected.isdisjoint(names)} == VM_ONLY_CLAIMS
     assert all(name.startswith("tests/e2e/vm/") for id in VM_ONLY_CLAIMS for name in tests_by_claim[id])
 
@@ -125,7 +141,7 @@ def test_unexpected_skip_fails_strict_run(tmp_path: Path, strict: str, status: i
     assert (result.returncode, summary in result.stdout) == (status, True), result.stdout + result.stderr
 
 
-@pytest.mark.parametrize("target", ["test", "test-all", "release-check"])
+@pytest.mark.parametrize("target", ["test", "ci", "test-all", "release-check"])
 def test_main_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
     """Replace the recursive make with a stub that prints the setting.
 
@@ -147,7 +163,7 @@ def test_release_check_samples_every_suite_of_a_feature() -> None:
         return directories - set(re.findall(r"tests/e2e/(\w+)\s", dry_run(target)))
 
     assert omitted_by("release-check") == platforms
-    assert omitted_by("test") == platforms | set(sample.CHOSEN)
+    assert omitted_by("ci") == platforms | set(sample.CHOSEN)
 
 
 def test_every_pattern_of_the_sample_names_a_test() -> None:

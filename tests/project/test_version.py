@@ -19,7 +19,7 @@ import hasys
 from tests import ROOT
 from tools import version as versioning
 from tools.checks import steps
-from tools.checks.results import Result, committed_tree, step_log
+from tools.checks.results import Result, committed_sources
 from tools.version import Version, build_version, commit_release
 
 NOON = 1_767_268_800
@@ -42,8 +42,8 @@ class Repository:
         return build_version(self.root)
 
     def release(self, passed: Iterable[str] = steps.RELEASE) -> None:
-        for step in passed:
-            step_log(self.root, str(committed_tree(self.root)), f"release.{step}").append(Result(True, 1))
+        for step in passed if (sources := committed_sources(self.root)) else ():
+            steps.step_log(self.root, sources, "release", step).append(Result(True, 1, selection=sources.prose))
         commit_release(RELEASE, self.root)
 
     def edit(self, timestamp: int) -> Version:

@@ -1,1 +1,1 @@
-"""Run the release check or the rotating suites, and keep their results."""
+"""Run CI, the release check or the rotating suites, and keep their results."""

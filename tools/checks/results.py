@@ -1,7 +1,8 @@
-"""The results of checks: a directory for each source tree, with a file of JSON lines for each step."""
+"""The results of checks: a directory for each version of the code, with a file of JSON lines for each step."""
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import subprocess
@@ -12,6 +13,16 @@ from pathlib import Path
 
 STEP_VARIABLE = "HASYS_STEP_RESULTS"
 """Names the file to which pytest appends its results: see tests/results.py."""
+PROSE_VARIABLE = "HASYS_STEP_PROSE"
+"""Passes :attr:`Sources.prose` to pytest."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The hashes of the committed files. The Markdown pages have their own, because few tests read them."""
+
+    code: str
+    prose: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,15 +33,17 @@ class Result:
     seconds: float
     file: str = ""
     selection: str = ""
-    """Identifies the tests of the file that ran, and their settings."""
+    """Identifies the tests of the file that ran and their settings, or the prose with which the step ran."""
     time: float = field(default_factory=time.time)
 
 
 @dataclass(frozen=True, slots=True)
 class StepLog:
-    """Every result of one step on one source tree, oldest first."""
+    """Every result of one step on one version of the code, oldest first."""
 
     path: Path
+    prose: str | None = None
+    """The prose with which the step must have run to count, or None if any will do."""
 
     def append(self, result: Result) -> None:
         self.path.parent.mkdir(parents=True, exist_ok=True)
@@ -46,7 +59,8 @@ class StepLog:
 
     def outcome(self) -> Result | None:
         """Return the result of the last complete run of the step."""
-        return next((result for result in reversed(self.read()) if not result.file), None)
+        runs = (result for result in reversed(self.read()) if not result.file)
+        return next((run for run in runs if self.prose in (None, run.selection)), None)
 
     def has_passed(self) -> bool:
         outcome = self.outcome()
@@ -61,21 +75,24 @@ def results_dir(root: Path) -> Path:
     return Path(os.environ.get("HASYS_RESULTS") or root / "out/checks").absolute()
 
 
-def step_log(root: Path, tree: str, step: str) -> StepLog:
-    return StepLog(results_dir(root) / tree / f"{step}.jsonl")
-
-
 def latest_outcome(root: Path, step: str) -> Result | None:
-    """Return the newest result of a step on any source tree."""
+    """Return the newest result of a step on any sources."""
     outcomes = (StepLog(path).outcome() for path in results_dir(root).glob(f"*/{step}.jsonl"))
     return max(filter(None, outcomes), key=lambda result: result.time, default=None)
 
 
-def committed_tree(root: Path) -> str | None:
-    """Return Git's hash of the committed files, or None if a file has been changed or added since the commit."""
+def committed_sources(root: Path) -> Sources | None:
+    """Return the hashes of the committed files, or None if a file has been changed or added since the commit."""
 
-    def git(*args: str) -> str:
+    def git(*args: str) -> bytes:
         options = ("-C", str(root), "-c", f"safe.directory={root.resolve()}", "--no-optional-locks")
-        return subprocess.check_output(["git", *options, *args], text=True).strip()
+        return subprocess.check_output(["git", *options, *args])
 
-    return None if git("status", "--porcelain") else git("rev-parse", "HEAD^{tree}")
+    if git("status", "--porcelain"):
+        return None
+    code, prose = hashlib.sha256(), hashlib.sha256()
+    for entry in git("ls-tree", "-r", "-z", "HEAD").split(b"\0"):
+        name = entry.partition(b"\t")[2]
+        is_prose = name.endswith(b".md") and (name.startswith(b"docs/") or b"/" not in name)
+        (prose if is_prose else code).update(entry + b"\0")
+    return Sources(code.hexdigest()[:40], prose.hexdigest()[:16])

@@ -1,4 +1,4 @@
-"""Run steps, record their results, and skip what has passed on the same source tree."""
+"""Run steps, record their results, and skip what has passed on the same sources."""
 
 from __future__ import annotations
 
@@ -13,8 +13,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
-from tools.checks.results import STEP_VARIABLE, Result, StepLog, committed_tree, latest_outcome, step_log
-from tools.checks.steps import BUILD, RUN_ALONE, SIZES, USE_PACKAGES
+from tools.checks.results import (
+    PROSE_VARIABLE,
+    STEP_VARIABLE,
+    Result,
+    Sources,
+    StepLog,
+    committed_sources,
+    latest_outcome,
+)
+from tools.checks.steps import BUILD, CI, RUN_ALONE, SIZES, USE_PACKAGES, log_name, step_log
 
 _INHERITED_SETTINGS = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "MARKS", "MINUTES", "SEED", "SUITES", "STEPS")
 """The prefixes of the variables that could change which tests a step runs."""
@@ -24,29 +32,29 @@ _CONCURRENT_STEPS = 3
 
 @dataclass(frozen=True, slots=True)
 class Runner:
-    """The steps of the release check or of the rotation, on one source tree."""
+    """The steps of CI, of the release check or of the rotation, on one commit."""
 
     root: Path
-    tree: str
+    sources: Sources
     kind: str
-    """``release`` or ``rotation``."""
+    """``ci``, ``release`` or ``rotation``."""
     steps: Mapping[str, str]
     make: str = "make"
     _stopping: threading.Event = field(default_factory=threading.Event)
 
     def log(self, name: str) -> StepLog:
-        return step_log(self.root, self.tree, f"{self.kind}.{name}")
+        return step_log(self.root, self.sources, self.kind, name)
 
     def pending(self, names: Sequence[str]) -> list[str]:
-        """Return the steps that have not passed on this tree, in the order in which they should run.
+        """Return the steps that have not passed on these sources, in the order in which they should run.
 
-        The rotation begins with the oldest result. The release check begins with what failed last time, because
+        The rotation begins with the oldest result. The others begin with what failed last time, because
         another fix would void every other result.
         """
 
         def rank(name: str) -> float:
-            latest = latest_outcome(self.root, f"{self.kind}.{name}")
-            if self.kind == "release":
+            latest = latest_outcome(self.root, log_name(self.kind, name))
+            if self.kind != "rotation":
                 return -1 if name == BUILD else latest is None or latest.passed
             return latest.time if latest else 0
 
@@ -60,8 +68,8 @@ class Runner:
             if key.startswith(_HOST_SETTINGS) or not key.startswith(_INHERITED_SETTINGS)
         }
         environment |= {"HASYS_STRICT_SKIPS": "1", STEP_VARIABLE: str(self.log(name).path)}
-        environment |= {} if name == "test" else SIZES
-        arguments = self.steps[name].format(seed=int(self.tree[:6], 16))
+        environment |= {PROSE_VARIABLE: self.sources.prose} | ({} if name in ("test", *CI) else SIZES)
+        arguments = self.steps[name].format(seed=int(self.sources.code[:6], 16))
         print(f"==== make {arguments}" + (f" >{output.name}" if output else ""), flush=True)
         command = [self.make, "--no-print-directory", *options, *shlex.split(arguments)]
         return subprocess.call(command, cwd=self.root, env=environment, stdout=output, stderr=output) == 0
@@ -107,20 +115,20 @@ class Runner:
         try:
             passed = self.call_make(name, output=output)
         finally:
-            if committed_tree(self.root) != self.tree:
+            if committed_sources(self.root) != self.sources:
                 self._stopping.set()
                 self.log(name).path.unlink(missing_ok=True)
                 raise SystemExit(f"checks: files changed during '{name}', so its results are void; see 'git status'")
-        self.log(name).append(Result(passed, time.monotonic() - began))
+        self.log(name).append(Result(passed, time.monotonic() - began, selection=self.sources.prose))
         return passed
 
     def summary(self, *, lists_files: bool = False) -> Iterator[str]:
-        """Yield a line for each step, and for each test file that has ever failed on this tree."""
+        """Yield a line for each step, and for each test file that has ever failed on these sources."""
         for name in self.steps:
             log = self.log(name)
             if outcome := log.outcome():
                 yield _format(outcome, name)
-            elif earlier := latest_outcome(self.root, f"{self.kind}.{name}"):
+            elif earlier := latest_outcome(self.root, log_name(self.kind, name)):
                 day = time.strftime("%F", time.gmtime(earlier.time))
                 yield f"{'to do':<17}{name} ({'passed' if earlier.passed else 'FAILED'} on other sources, {day})"
             else:

@@ -1,6 +1,6 @@
-"""The steps of the release check, and the rotating suites. Each is the argument list of one ``make`` command.
+"""The steps of ``make ci`` and of the release check, and the rotating suites. Each is the argument list of a ``make``.
 
-``HASYS_SAMPLE=1`` limits a suite to the tests that tests/sample.py selects. ``{seed}`` is derived from the source tree,
+``HASYS_SAMPLE=1`` limits a suite to the tests that tests/sample.py selects. ``{seed}`` is derived from the code,
 so each release tries new histories, and a failure can be repeated.
 """
 
@@ -8,13 +8,17 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tools.checks.results import committed_tree, step_log
+from tools.checks.results import Sources, StepLog, committed_sources, results_dir
+
+CI = {step: step for step in ("web-and-docs", "integration", "lab", "browser", "overload")}
+"""What CI runs after ``make test``. The release check shares the results of these steps."""
 
 BUILD = "packages"
 """The step that always comes first. It replaces the web manager's page, so it must not run beside a test."""
 RELEASE = {
     BUILD: "packages ARGS='--check deb rpm python'",
     "test": "test",
+    **CI,
     "planted-bugs": "planted-bugs",
     "upgrade-0.4.0": "upgrade HASYS_OLD=0c3db104 ARGS='-k rolling_upgrade_keeps'",
     "upgrade-0.3.1": "upgrade HASYS_OLD=3412b891 ARGS='-k rolling_upgrade_keeps'",
@@ -38,7 +42,7 @@ RELEASE = {
     "powercuts": "powercuts ARGS='--times 5 --seed {seed}'",
 }  # fmt: skip
 
-RUN_ALONE = frozenset({BUILD, "test", "deep", "vm-test", "newest-python", "install-test"})
+RUN_ALONE = frozenset({BUILD, "test", *CI, "deep", "vm-test", "newest-python", "install-test"})
 """The steps of the release check that fill two cores or have a time limit. The others have one cluster each."""
 USE_PACKAGES = frozenset({"package-test", "manual", "applications", "wine", "sdk"})
 """The steps that run one after another, because they share the files in dist/."""
@@ -73,10 +77,23 @@ SIZES = {
     "TIMES": "2", "HASYS_TIMES": "2", "SWITCHOVERS": "10", "HASYS_MOVES": "6", "HASYS_ARCHIVE_MOVES": "6",
     "HASYS_RESTORE_MINUTES": "2", "HASYS_RESTORE_POINTS": "3", "HASYS_MEGABYTES": "200",
 }  # fmt: skip
-"""The repetitions and sizes of every step but ``test``. A suite that is started by its own name has its full size."""
+"""The repetitions and sizes of every step outside CI. A suite that is started by its own name has its full size."""
+
+READ_NO_PROSE = frozenset({"lifecycle", "postgresql-faults", "sim", "powercuts"})
+"""The steps whose result outlasts a change of the pages. The others repeat the test files that may read a page."""
+KINDS = {"ci": CI, "release": RELEASE, "rotation": ROTATION}
+
+
+def log_name(kind: str, step: str) -> str:
+    return f"{'ci' if step in CI else kind}.{step}"
+
+
+def step_log(root: Path, sources: Sources, kind: str, step: str) -> StepLog:
+    path = results_dir(root) / sources.code / f"{log_name(kind, step)}.jsonl"
+    return StepLog(path, None if step in READ_NO_PROSE else sources.prose)
 
 
 def unfinished_release_steps(root: Path) -> list[str]:
     """Return the steps that have not passed on exactly the files below ``root``."""
-    tree = committed_tree(root)
-    return [name for name in RELEASE if tree is None or not step_log(root, tree, f"release.{name}").has_passed()]
+    sources = committed_sources(root)
+    return [name for name in RELEASE if sources is None or not step_log(root, sources, "release", name).has_passed()]

@@ -1,6 +1,6 @@
 """Support for database tests: a database on a shared disk, a client that writes continuously, and fault injection.
 
-These tests are not part of ``make test``. ``make databases`` installs the databases and runs the tests, which takes a
+These tests are not part of CI. ``make databases`` installs the databases and runs the tests, which takes a
 long time. ``HASYS_TIMES`` sets the number of faults of each kind. ``HASYS_MINUTES`` and ``HASYS_SEED`` control the
 random faults.
 """
