@@ -6,11 +6,10 @@ import argparse
 import sys
 from pathlib import Path
 
-from google.protobuf.message import DecodeError
-
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import HasysError
 from hasys.reconciler.replicas.directory import boot_views
+from hasys.util import records
 from hasys.v1 import api_pb2
 
 
@@ -20,11 +19,11 @@ def main() -> None:
     parser.add_argument("config", type=Path)
     try:
         config = load(parser.parse_args().config)
-        if not config.object_cache_file.exists():
+        if (listing := records.read(config.object_cache_file, api_pb2.ListResponse.FromString)) is None:
             return
-        objects = api_pb2.ListResponse.FromString(config.object_cache_file.read_bytes()).objects
+        objects = listing.objects
         boot_views.mount_all(config.data_dir, config.run_dir, boot_views.directories_among(config.name, objects))
-    except (HasysError, OSError, DecodeError) as error:
+    except (HasysError, OSError) as error:
         sys.exit(f"the replicated directories stay writable until the agent has started: {error}")
 
 

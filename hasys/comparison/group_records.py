@@ -6,9 +6,10 @@ import logging
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
-from hasys.util import dataclass_json, files
+from hasys.util import dataclass_json, records
 
 log = logging.getLogger(__name__)
 
@@ -64,8 +65,8 @@ class GroupRecords:
         self._file = file
         self._records: dict[str, GroupRecord] = {}
         if file is not None:
-            with suppress(OSError, dataclass_json.DecodeError):
-                self._records = dataclass_json.decode(Mapping[str, GroupRecord], file.read_bytes())
+            with suppress(OSError, records.Damaged):
+                self._records = records.read(file, partial(dataclass_json.decode, Mapping[str, GroupRecord])) or {}
         self._saved = dataclass_json.encode(self._records)
 
     def get(self, uid: str) -> GroupRecord:
@@ -76,7 +77,7 @@ class GroupRecords:
         self._records = {uid: record for uid, record in self._records.items() if uid in uids}
         if self._file is not None and (content := dataclass_json.encode(self._records)) != self._saved:
             try:
-                files.replace_file(self._file, content)
+                records.write(self._file, content)
                 self._saved = content
             except OSError as error:
                 log.warning("cannot write %s: %s", self._file, error.strerror)

@@ -12,7 +12,8 @@ from hasys.config.policy_mode import SETTING_KEYS, STAGES, TOKENS, Mode, StepNum
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
-from hasys.util.files import ensure_private_directory, replace_file
+from hasys.util import records
+from hasys.util.files import ensure_private_directory
 
 
 @value_class
@@ -54,23 +55,14 @@ class SavedMode:
         mode |= {"sealedFiles": self.mode.sealed_files} | ({"absent": self.absent} if self.absent else {})
         mode |= {"ttl": repr(self.mode.ttl)} if self.mode.ttl else {}
         ensure_private_directory(path.parent)
-        replace_file(path, json.dumps({**self.number._asdict(), **mode, "peer": self.peer}).encode() + b"\n")
+        records.write(path, json.dumps({**self.number._asdict(), **mode, "peer": self.peer}).encode() + b"\n")
 
     @classmethod
     def read(cls, path: Path) -> SavedMode | None:
         """Return the content of the file, or None if there is none. Raise :class:`ConfigRefused` if it is unusable."""
         try:
-            raw = json.loads(path.read_bytes())
-            settings = {key: str(value) for key, value in raw["settings"].items() if key in SETTING_KEYS}
-            stage, ttl = STAGES[STAGES.index(raw["stage"])], float(raw.get("ttl", 0))
-            if not 0 <= ttl < float("inf"):
-                raise ValueError(f"ttl: {ttl}")
-            mode = Mode(str(raw["policy"]), stage, settings, str(raw["sealedFiles"]), ttl)
-            number = StepNumber(int(raw["generation"]), int(raw["step"]))
-            return cls(number, mode, raw["peer"], str(raw.get("absent", "")))
-        except (FileNotFoundError, NotADirectoryError):
-            return None
-        except (OSError, ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:
+            return records.read(path, cls._parse)
+        except (OSError, records.Damaged) as e:
             raise ConfigRefused(
                 msg(
                     "node_config.mode_file_unreadable",
@@ -80,3 +72,14 @@ class SavedMode:
                     error=e,
                 )
             ) from None
+
+    @classmethod
+    def _parse(cls, content: bytes) -> SavedMode:
+        raw = json.loads(content)
+        settings = {key: str(value) for key, value in raw["settings"].items() if key in SETTING_KEYS}
+        stage, ttl = STAGES[STAGES.index(raw["stage"])], float(raw.get("ttl", 0))
+        if not 0 <= ttl < float("inf"):
+            raise ValueError(f"ttl: {ttl}")
+        mode = Mode(str(raw["policy"]), stage, settings, str(raw["sealedFiles"]), ttl)
+        number = StepNumber(int(raw["generation"]), int(raw["step"]))
+        return cls(number, mode, raw["peer"], str(raw.get("absent", "")))

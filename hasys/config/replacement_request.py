@@ -10,8 +10,8 @@ import json
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
+from hasys.util import records
 from hasys.util.certificate_validity import read_key_generation
-from hasys.util.files import replace_file
 
 REQUEST_FILE = "peer-replacement"
 """The file in the survivor's data directory that holds the :class:`Replacement`."""
@@ -38,16 +38,20 @@ class Replacement:
             "generation": self.generation,
             "groupsAtRisk": self.groups_at_risk,
         }
-        replace_file(config.data_dir / REQUEST_FILE, json.dumps(content).encode() + b"\n")
+        records.write(config.data_dir / REQUEST_FILE, json.dumps(content).encode() + b"\n")
 
     @classmethod
     def read(cls, config: NodeConfig) -> Replacement | None:
         """Return the request that is in effect, or None if there is none."""
         try:
-            content = json.loads((config.data_dir / REQUEST_FILE).read_bytes())
-            peer = Member(content["name"], "Voter", tuple(content["addresses"]), *content["ports"])
-            request = cls(peer, content["generation"], tuple(content["groupsAtRisk"]))
-            is_in_effect = request.generation == read_key_generation(config.certificate)
-        except (OSError, ValueError, KeyError, TypeError, ConfigRefused):  # The command notices that nothing happens.
+            request = records.read(config.data_dir / REQUEST_FILE, cls._parse, records.IfRemoved.ACCEPT)
+            is_in_effect = request is not None and request.generation == read_key_generation(config.certificate)
+        except (OSError, ValueError, ConfigRefused):  # The command notices that nothing happens.
             return None
         return request if is_in_effect else None
+
+    @classmethod
+    def _parse(cls, data: bytes) -> Replacement:
+        content = json.loads(data)
+        peer = Member(content["name"], "Voter", tuple(content["addresses"]), *content["ports"])
+        return cls(peer, content["generation"], tuple(content["groupsAtRisk"]))

@@ -7,10 +7,10 @@ are stored there too. A separate thread writes the file, so a hung disk never de
 
 from __future__ import annotations
 
-import json
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +18,12 @@ from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
 from hasys.guard.injected_dependencies import CrashLogFile
-from hasys.guard.json_fields import is_bounded_integer, message_codes_field, restore_message_codes
+from hasys.guard.json_fields import is_bounded_integer, message_codes_field, parse_object, restore_message_codes
 from hasys.guard.state_file import PersistentState
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.util import records
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write of the crash log is retried."""
@@ -33,11 +34,9 @@ _WDIOF_CARDRESET = 0x0020  # from linux/watchdog.h
 def read(path: Path) -> Mapping[str, Any]:
     """Return the crash log of an earlier guard, or nothing if it is unreadable. The log is only informational."""
     try:
-        with path.open("rb") as file:
-            content = json.loads(file.read(_MAX_FILE_BYTES))
-    except (OSError, ValueError, RecursionError):
+        return records.read(path, partial(parse_object, limit=_MAX_FILE_BYTES)) or {}
+    except (OSError, records.Damaged):
         return {}
-    return content if isinstance(content, dict) else {}
 
 
 def was_reset_by_watchdog(device: Path) -> bool:

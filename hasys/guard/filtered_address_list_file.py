@@ -12,18 +12,22 @@ from pathlib import Path
 
 from hasys.guard import json_fields
 from hasys.guard.fence_plan_entries import Address, parse_address
-from hasys.guard.json_fields import BadMessage
 from hasys.guard.state_file import MAX_FILE_BYTES
 from hasys.guard.worker_thread import FileWriter
+from hasys.util import records
 
 
 def load(path: Path) -> frozenset[Address]:
     """Return the saved addresses, or none if the file is missing or unreadable. The agent sends them again later."""
     try:
-        saved = json_fields.parse_object(path.read_bytes(), limit=MAX_FILE_BYTES)
-        return frozenset(parse_address(interface, text) for text, interface in saved.items())
-    except (OSError, BadMessage):
+        return records.read(path, _parse, is_writer=True) or frozenset()
+    except (OSError, records.Damaged):
         return frozenset()
+
+
+def _parse(content: bytes) -> frozenset[Address]:
+    saved = json_fields.parse_object(content, limit=MAX_FILE_BYTES)
+    return frozenset(parse_address(interface, text) for text, interface in saved.items())
 
 
 class AddressSaver:

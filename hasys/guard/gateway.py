@@ -6,6 +6,7 @@ The rules are in :mod:`hasys.lease.gateway_rights`, and the design is in docs/de
 from __future__ import annotations
 
 import json
+import os
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -25,6 +26,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.gateway_limits import MAX_GROUPS
 from hasys.model.value_class import value_class
+from hasys.util import records
 from hasys.util.files import sync_directory
 
 RECORDS_FILE = "gateway"
@@ -35,22 +37,20 @@ PROBLEM_DELAY_TTLS = 2
 """The number of TTLs for which heartbeats or echoes must be missing before that is reported."""
 
 
-def load_records(path: Path) -> RecordFile:
+def load_records(path: Path, tokens_path: Path) -> RecordFile:
     """Return the content of the file with the sole-owner records.
 
     Raise :class:`Refused` if the file is unreadable, because it is then unknown which node has the latest data.
+    An administrator who takes this node's rights away removes it together with the tokens, so it is then not restored.
     """
+    if_removed = records.IfRemoved.RESTORE if os.path.exists(tokens_path) else records.IfRemoved.ACCEPT
     try:
         # The previous guard may have replaced the file without syncing the directory, and the old content could return.
         sync_directory(path.parent)
-        entries = json.loads(path.read_bytes())
-        superseded = frozenset(group for group, entry in entries.items() if entry.get("superseded"))
-        return RecordFile(
-            {g: bool(entry["standalone"]) for g, entry in entries.items() if g not in superseded}, superseded
-        )
+        return records.read(path, _parse_records, if_removed, is_writer=True) or RecordFile()
     except FileNotFoundError:
         return RecordFile()
-    except (OSError, ValueError, AttributeError, KeyError, TypeError, RecursionError) as e:
+    except (OSError, records.Damaged) as e:
         raise Refused(
             msg(
                 "gateway.records_unreadable",
@@ -60,6 +60,12 @@ def load_records(path: Path) -> RecordFile:
                 error=e,
             )
         ) from None
+
+
+def _parse_records(content: bytes) -> RecordFile:
+    entries = json.loads(content)
+    superseded = frozenset(group for group, entry in entries.items() if entry.get("superseded"))
+    return RecordFile({g: bool(entry["standalone"]) for g, entry in entries.items() if g not in superseded}, superseded)
 
 
 @value_class
@@ -289,8 +295,8 @@ class Gateway:
 
     def _finish_step(self, effects: list[Effect]) -> None:
         self._on_effects(effects)
-        if self._loop.now() >= self._retry_write_at and (records := self.rights.records.next_write()) is not None:
-            self._deps.writer.submit(_records_to_json(records), self._on_written)
+        if self._loop.now() >= self._retry_write_at and (content := self.rights.records.next_write()) is not None:
+            self._deps.writer.submit(_records_to_json(content), self._on_written)
         if self._timer is None or self.rights.next_send_at < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()

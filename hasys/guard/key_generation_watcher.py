@@ -6,7 +6,6 @@ docs/development/decisions/0050-replacing-a-lost-peer.md.
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,8 +15,8 @@ from hasys.guard.core import Guard
 from hasys.linux import cgroup
 from hasys.model import key_generation
 from hasys.model.errors import ConfigRefused
+from hasys.util import records
 from hasys.util.certificate_validity import read_key_generation
-from hasys.util.files import replace_file
 
 CHECK_INTERVAL_SECONDS = 0.5
 
@@ -33,7 +32,7 @@ class KeyGenerationWatcher:
         """Check now, and then periodically."""
         with suppress(ConfigRefused):  # The next check tries again.
             self._apply(read_key_generation(self._config.certificate))
-        if os.path.exists(self._config.replaced_marker):  # Path.exists raises an error on a failed disk.
+        if records.exists(self._config.replaced_marker):
             self._retire()
         self._guard.deps.loop.call_at(self._guard.now() + CHECK_INTERVAL_SECONDS, self.start)
 
@@ -46,9 +45,9 @@ class KeyGenerationWatcher:
             replacement = Replacement.read(self._config)
             if replacement is not None and replacement.peer.name == deps.gateway.rights.peer_name:
                 deps.gateway.link.set_peer(replacement.peer)
-        if deps.holder.claim_table.is_superseded and not os.path.exists(self._config.replaced_marker):
+        if deps.holder.claim_table.is_superseded and not records.exists(self._config.replaced_marker):
             with suppress(OSError):  # This node takes no lock in any case.
-                replace_file(self._config.replaced_marker, b"")
+                records.write(self._config.replaced_marker, b"")
 
     def _retire(self) -> None:
         """Give up all groups permanently, and end the agent and the replicas, which would contact the peer."""

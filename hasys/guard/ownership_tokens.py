@@ -23,6 +23,7 @@ from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import TokenAcquired, TokenDropped
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import records
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write is retried."""
@@ -32,16 +33,11 @@ def load(path: Path) -> dict[str, int]:
     """Return the epoch of each saved token, by group.
 
     Raise :class:`Refused` if the file is unreadable, because it is then unknown what this node may start without its
-    peer.
+    peer. A removed file is not restored, because removing it is how an administrator takes the tokens away.
     """
     try:
-        tokens = dict(json.loads(path.read_bytes()).items())
-        if not all(is_bounded_integer(epoch) for epoch in tokens.values()):
-            raise ValueError(msg("guard_tokens.invalid_epoch", "invalid epoch"))
-        return tokens
-    except FileNotFoundError:
-        return {}
-    except (OSError, ValueError, AttributeError, RecursionError) as e:
+        return records.read(path, _parse, records.IfRemoved.ACCEPT, is_writer=True) or {}
+    except (OSError, records.Damaged) as e:
         raise Refused(
             msg(
                 "guard_tokens.unreadable",
@@ -52,6 +48,13 @@ def load(path: Path) -> dict[str, int]:
                 error=e,
             )
         ) from None
+
+
+def _parse(content: bytes) -> dict[str, int]:
+    tokens = dict(json.loads(content).items())
+    if not all(is_bounded_integer(epoch) for epoch in tokens.values()):
+        raise ValueError(msg("guard_tokens.invalid_epoch", "invalid epoch"))
+    return tokens
 
 
 class TokenStore:

@@ -23,7 +23,7 @@ from hasys.lease.wire import parse_secret
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util.files import sync_directory
+from hasys.util import records
 
 _REMOVE: Mapping[str, Any] = {}
 """The content, compared by identity, that makes the writer of the sole-owner records remove its file."""
@@ -45,8 +45,10 @@ class NodePolicySource:
         self.obstacle = ""
         self._loop, self._route = loop, route
         self._records_path = config.data_dir / gateway.RECORDS_FILE
-        self._records = gateway.load_records(self._records_path) if config.policy == GATEWAY else RecordFile()
-        self._may_have_records = config.policy == GATEWAY or self._records_path.exists()
+        self._records = RecordFile()
+        if config.policy == GATEWAY:
+            self._records = gateway.load_records(self._records_path, config.ownership_tokens_path)
+        self._may_have_records = config.policy == GATEWAY or records.exists(self._records_path)
         self._secret = parse_secret(config.lease_secret.read_bytes()) if config.policy == GATEWAY else b""
         self._records_writer: FileWriter | None = None
         self._loader: WorkerThread[None, NodeConfig | Refused] | None = None
@@ -79,7 +81,7 @@ class NodePolicySource:
             self._remove_records()
 
     def _build_gateway(self, deps: GuardDependencies, config: NodeConfig, peer: str) -> gateway.GatewayDependencies:
-        holder, records = deps.holder, SoleOwnerRecords(self._records)
+        holder, owner_records = deps.holder, SoleOwnerRecords(self._records)
         self._records, self._may_have_records = (
             RecordFile(),
             True,
@@ -87,7 +89,7 @@ class NodePolicySource:
         codec = GatewayCodec(config.cluster_id, config.name, peer, self._secret)
         codec.set_key_generation(deps.key_generation)
         return gateway.GatewayDependencies(
-            rights=GatewayRights(holder, peer, PairLease(holder.granted_ttl, nonce), records, deps.clock()),
+            rights=GatewayRights(holder, peer, PairLease(holder.granted_ttl, nonce), owner_records, deps.clock()),
             codec=codec,
             link=PacketRouterLink(config, self._loop),
             router_address=config.router,
@@ -117,7 +119,6 @@ class NodePolicySource:
 
 def _save_or_remove(path: Path, content: Mapping[str, Any]) -> None:
     if content is _REMOVE:
-        path.unlink(missing_ok=True)
-        sync_directory(path.parent)
+        records.remove(path)
     else:
         worker_thread.save(path, content)

@@ -23,7 +23,6 @@ from hasys.guard.fence_plan_entries import (
     PlanEntry,
     parse_address,
 )
-from hasys.guard.json_fields import BadMessage
 from hasys.guard.protocol import Plan
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport, Report
 from hasys.lease.holder_actions import StaleEpoch
@@ -31,7 +30,8 @@ from hasys.lease.holder_state import QuorumOverride, with_released_epoch
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
-from hasys.util.files import ensure_private_directory, replace_file
+from hasys.util import records
+from hasys.util.files import ensure_private_directory
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
 """A larger file counts as corrupt. In practice, even a plan of maximum size for every group needs less."""
@@ -253,25 +253,21 @@ class StateFile:
 
     def exists(self) -> bool:
         """Return whether any state has been saved since the machine booted."""
-        return self._path.exists()
+        return records.exists(self._path)
 
     def load(self) -> PersistentState:
         try:
-            data = self._path.read_bytes()
-        except FileNotFoundError:
-            return PersistentState()
+            return records.read(self._path, _parse) or PersistentState()
         except OSError as e:
             raise StateFileCorrupt(f"{self._path}: {e.strerror}") from None
-        try:
-            return _from_json(json_fields.parse_object(data, limit=MAX_FILE_BYTES))
-        except (BadMessage, LookupError, TypeError, ValueError, ArithmeticError, AttributeError) as e:
-            raise StateFileCorrupt(f"{self._path}: {type(e).__name__}: {e}") from None
+        except records.Damaged as e:
+            raise StateFileCorrupt(f"{self._path}: {e}") from None
 
     def save(self, state: PersistentState) -> None:
         """Replace the file atomically, recreating its directory if that was removed."""
         if not self._path.parent.exists():
             ensure_private_directory(self._path.parent)
-        replace_file(self._path, json_fields.encode(_to_json(state), limit=MAX_FILE_BYTES))
+        records.write(self._path, json_fields.encode(_to_json(state), limit=MAX_FILE_BYTES))
 
 
 def _to_json(state: PersistentState) -> dict[str, Any]:
@@ -305,7 +301,8 @@ def _to_json(state: PersistentState) -> dict[str, Any]:
     }
 
 
-def _from_json(raw: Mapping[str, Any]) -> PersistentState:
+def _parse(content: bytes) -> PersistentState:
+    raw = json_fields.parse_object(content, limit=MAX_FILE_BYTES)
     plans = {}
     for p in raw["plans"]:
         plan = protocol.plan_from_json(p)

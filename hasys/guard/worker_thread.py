@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import json
-import os
 import queue
 import socket
 import threading
@@ -15,8 +14,8 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from hasys.guard.event_loop import EventLoop
 from hasys.model.errors import Refused
-from hasys.util.disk_reserve import Borrower
-from hasys.util.files import ensure_private_directory, replacing
+from hasys.util import records
+from hasys.util.files import ensure_private_directory
 
 RequestT = TypeVar("RequestT")
 ResultT = TypeVar("ResultT")
@@ -80,23 +79,19 @@ class WriteRejected(OSError):
 
 
 def save(path: Path, content: Mapping[str, Any]) -> None:
-    """Replace the file atomically and durably.
+    """Replace the record atomically and durably.
 
     Raise ``OSError``, or ``Refused`` if other users control its directory.
     """
     data, may_be_replaced = json.dumps(content).encode(), False
 
-    def write() -> None:
+    def on_staged() -> None:
         nonlocal may_be_replaced
-        ensure_private_directory(path.parent)
-        with replacing(path) as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-            may_be_replaced = True
+        may_be_replaced = True
 
     try:
-        Borrower(path).run(write, len(data))
+        ensure_private_directory(path.parent)
+        records.write(path, data, on_staged=on_staged)
     except OSError as e:
         if e.errno in DISK_FAILURE_ERRNOS and not may_be_replaced:
             raise WriteRejected(e.errno, e.strerror) from e

@@ -888,6 +888,13 @@ _REASONS = (
         "left. When it is full, hasys continues with the space that it has reserved, but other programs cannot.",
         advice="Free some space on that node. `df -h` and `df -i` show the usage.",
     ),
+    EventReason(
+        "FileDamaged", W, "{path} on {node} is not as hasys wrote it: {cause}",
+        meaning="One of the files in which hasys keeps its own state was changed, cut short, removed, or replaced with "
+        "an older version.",
+        advice="Check the node's disk with `dmesg` and `smartctl -H`. Make sure that no backup or cleanup program "
+        "writes to the directories of hasys. The status shows whether anything else must be done.",
+    ),
     # Certificate events, reported by each member about itself.
     EventReason(
         "CertificateEnds", W, "the certificate of {node} expires {cause}",

@@ -11,6 +11,7 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.portable import IS_WINDOWS, needs_linux
+from hasys.util import records
 from hasys.util.role_lock import RoleLock
 
 _ROLES_NEEDING_ADDRESS = ("store", "agent")
@@ -33,7 +34,7 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     if IS_WINDOWS and config.me.role != "Witness":
         raise needs_linux(config.name)
     RoleLock(config.run_dir, role).acquire()
-    if config.standalone_marker.exists():
+    if records.exists(config.standalone_marker):
         from hasys.node.standalone.notice import describe_standalone
 
         raise ConfigRefused(describe_standalone(config))
@@ -41,7 +42,7 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
         from hasys.model import key_generation  # It loads OpenSSL, which the supervisor does not need.
         from hasys.node.membership.machine_verification import wait_for_own_address
 
-        if config.replaced_marker.exists():
+        if records.is_marked(config.replaced_marker):
             raise ConfigRefused(key_generation.describe_replaced(config.name))
         wait_for_own_address(config)
     if role == ("store" if config.me.has_store else "agent"):

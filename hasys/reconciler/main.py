@@ -31,6 +31,7 @@ from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.cluster.damage_events import DamageWatcher
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.persistent_object_cache import DiskCache
 from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
@@ -270,6 +271,7 @@ class Agent(Components):
             self._inspections,
             DrillScheduler(node, cache, self._proofs.run_requested, store.report, self.reporter.record_event),
             QuarantineReporter(node, self.quarantine, cache, store.report),
+            DamageWatcher(self.config, store.report),
         )
         disk_space = DiskSpaceWatcher(self.config.data_dir, self.config.run_dir, self._record_node_event)
         self.metric_sources.append(disk_space.add_metrics)

@@ -8,8 +8,7 @@ from typing import TypeVar
 
 from hasys.directories.control_protocol import Directory
 from hasys.model.data_restore import Source
-from hasys.util import dataclass_json
-from hasys.util.files import read_or_empty, replace_file, sync_directory
+from hasys.util import dataclass_json, records
 from hasys.util.quarantine import Quarantine
 
 _Record = TypeVar("_Record")
@@ -69,10 +68,9 @@ class Reply:
 def read_record(directory: str, name: str, kind: type[_Record]) -> _Record | None:
     """Return a record, or None if it is missing or damaged."""
     try:
-        record: _Record = dataclass_json.decode(kind, read_or_empty(Path(directory, f"{name}.json")))
-    except dataclass_json.DecodeError:
+        return records.read(Path(directory, f"{name}.json"), dataclass_json.parser(kind), records.IfRemoved.ACCEPT)
+    except (OSError, records.Damaged):
         return None
-    return record
 
 
 def list_kept(directory: str, quarantine: Quarantine) -> tuple[str, ...]:
@@ -89,7 +87,6 @@ def write_record(directory: str, name: str, record: object) -> None:
     file = Path(directory, f"{name}.json")
     if record is not None:
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(file, dataclass_json.encode(record))
-    elif file.exists():
-        file.unlink()
-        sync_directory(file.parent)
+        records.write(file, dataclass_json.encode(record))
+    else:
+        records.remove(file)

@@ -20,9 +20,10 @@ from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.store import backup_restore
 from hasys.store.backup_restore import Backup
 from hasys.store.log.file_format import CorruptData
-from hasys.store.log.file_operations import LogDirectory, replace_atomically
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.sites import generations
+from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2
 
@@ -93,8 +94,9 @@ def _write_transition(config: NodeConfig, directory: LogDirectory, transition: p
     stamp = time.strftime("before-restore-%Y%m%d-%H%M%S", time.gmtime())
     names = (f"{stamp}-{number}" for number in count(1))
     transition.name = next(name for name in names if not any(config.data_dir.glob(f"*.{name}")))
-    (config.data_dir / REQUEST_FILE).unlink(missing_ok=True)  # The store would apply it to the restored log.
+    records.remove(config.data_dir / REQUEST_FILE)  # The store would apply it to the restored log.
     tokens = config.ownership_tokens_path
+    records.copy_path(tokens).unlink(missing_ok=True)
     if tokens.exists():  # They would let this node run a group of the old generation without quorum.
         tokens.rename(tokens.with_name(f"{tokens.name}.{transition.name}"))
-    replace_atomically(directory, generations.PENDING_FILE, transition.SerializeToString())
+    generations.write_transition(directory, transition)

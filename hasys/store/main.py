@@ -57,9 +57,9 @@ from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.store.witness_disk import WitnessDisk
 from hasys.store.witness_jobs import WitnessJobRunner
+from hasys.util import records
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.certificate_validity import read_key_generation
-from hasys.util.files import replace_file
 from hasys.util.waiting import Attempts
 
 log = logging.getLogger("hasys.store")
@@ -391,7 +391,7 @@ def report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
             generations.schedule_yield(LogDirectory(config.data_dir), error.members, to_survivor=error.to_survivor)
             TakeoverCheck(config.takeover_check_file).delete_record()
         if isinstance(error, NodeReplaced):
-            replace_file(config.replaced_marker, b"")
+            records.write(config.replaced_marker, b"")
         if isinstance(error, TakeOverAsSite):
             generations.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
     text = join_texts("; ", map(str, failed))

@@ -29,7 +29,7 @@ from hasys.model.placement_records import Assignment
 from hasys.placement.replicated_data import data_of, records_of
 from hasys.store.backup_restore import list_groups
 from hasys.store.leader.decision_writer import cluster_event
-from hasys.store.log.file_operations import LogDirectory, replace_atomically
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, StartupInfo, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, Journal
 from hasys.store.sites import generations
@@ -109,7 +109,7 @@ def _rewrite_log(config: NodeConfig, directory: LogDirectory, request: Replaceme
     data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
     begin = histories_pb2.History(index=index, term=journal.term + 1, snapshot=data)
     transition = histories_pb2.Todo(name=f"before-replacement-{request.generation}", begin=begin)
-    replace_atomically(directory, generations.PENDING_FILE, transition.SerializeToString())
+    generations.write_transition(directory, transition)
     generations.run_pending_transition(directory)
 
 

@@ -1,4 +1,4 @@
-"""Reserve disk space on a witness and warn when it runs low, as the guard and the agent do on a node."""
+"""Reserve disk space on a witness, and report a shortage or a damaged file, as the guard and the agent do on a node."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import shutil
 import sys
 
 from hasys.api.client import Client, from_node_config
+from hasys.api.client.damage_reporter import DamageReporter
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
@@ -28,12 +29,13 @@ _LOW, _RESOLVED = "DiskSpaceLow", "ProblemResolved"
 
 
 class WitnessDisk:
-    """Watches the disk of the data directory. It contacts the leader only during a shortage, and at its end."""
+    """Watches the disk of the data directory. It contacts the leader only if it has something to report."""
 
     def __init__(self, config: NodeConfig, machine: ClusterStateMachine, *, is_shared: bool) -> None:
         self._config, self._machine = config, machine
         self._reserve_bytes = SHARED_RESERVE_BYTES if is_shared else disk_reserve.DATA_RESERVE_BYTES
         self._is_low: bool | None = None
+        self._damage = DamageReporter(config.name, self._send_event, asyncio.to_thread)
 
     async def run(self) -> None:
         """Check the disk until cancelled."""
@@ -41,8 +43,13 @@ class WitnessDisk:
             await asyncio.sleep(disk_reserve.REPLENISH_SECONDS)
             try:
                 await self.update(await asyncio.to_thread(self._replenish_and_measure))
+                await self._damage.report_notices([self._config.data_dir])
             except (OSError, HasysError) as error:
-                log.debug("cannot report the free disk space: %s", error)
+                log.debug("cannot report the state of the disk: %s", error)
+
+    async def _send_event(self, event: pb.Event) -> None:
+        async with Client(from_node_config(self._config)) as client:
+            await client.report(self._config.name, events=[event])
 
     def _replenish_and_measure(self) -> mpb.DiskSpace:
         path = self._config.data_dir

@@ -7,15 +7,16 @@ of fields are part of the format. So is the name of a class, unless the class se
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
-from functools import cache
+from functools import cache, partial
 from types import NoneType, UnionType
-from typing import Any, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from hasys.model.coded_messages import encode_codes, restore_codes
 from hasys.model.errors import HasysError
 
+T = TypeVar("T")
 _TYPE_KEY = "is"
 """The key that holds the wire name of the class, which selects one of several dataclasses."""
 _CODES_KEY = "codes"
@@ -38,6 +39,11 @@ def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
     except (ValueError, RecursionError):
         raise DecodeError("not a valid JSON line") from None
     return _decode_value(hint, raw, "")
+
+
+def parser(kind: type[T]) -> Callable[[bytes], T]:
+    """Return :func:`decode` for one type."""
+    return partial(decode, kind)
 
 
 def _wire_name(cls: Any) -> str:

@@ -108,12 +108,20 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
     After a crash or with a full disk, each file is either entirely old or entirely new. No file is replaced until all
     the new contents are on disk. May raise ``OSError``.
     """
+    with staging_files(contents):
+        pass
+
+
+@contextmanager
+def staging_files(contents: Mapping[Path, tuple[bytes, int]], owner: tuple[int, int] | None = None) -> Iterator[None]:
+    """Like :func:`replace_files`, with a block that runs before the files are replaced in their order."""
     with ExitStack() as stack:
         staged = {path: stack.enter_context(_temporary_path(path)) for path in contents}
         for path, (content, mode) in contents.items():
-            with _creating(staged[path], mode) as file:
+            with _creating(staged[path], mode, owner) as file:
                 selinux.label_replacement(staged[path], path, use_policy=False)
                 file.write(content)
+        yield
         for path, temporary in staged.items():
             portable_files.replace(temporary, path)
     for directory in {path.parent for path in contents}:

@@ -14,8 +14,9 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import asdict, fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.model.value_class import value_class
-from hasys.util import commands
+from hasys.util import commands, records
 from hasys.util.files import nearest_existing, replace_file, sync_directory
 
 MAX_RESERVE_BYTES = 1 << 30
@@ -145,12 +146,22 @@ class Quarantine:
 
     def entries(self) -> list[QuarantineEntry]:
         """Return every readable entry, the oldest first."""
-        entries = [entry for file in self._index.glob("*.json") if (entry := _read_entry_record(file))]
+        entries = [entry for _, entry in self._read_index() if isinstance(entry, QuarantineEntry)]
         return sorted(entries, key=lambda entry: (entry.created, entry.id))
 
-    def damaged(self) -> list[Path]:
-        """Return the records that cannot be read. The data that they describe is still on the disk."""
-        return sorted(file for file in self._index.glob("*.json") if _read_entry_record(file) is None and file.exists())
+    def damaged(self) -> dict[Path, str]:
+        """Return the records that cannot be read, each with the cause. Their data is still on the disk."""
+        return {file: str(error) for file, error in self._read_index() if isinstance(error, Exception)}
+
+    def _read_index(self) -> Iterator[tuple[Path, QuarantineEntry | Exception | None]]:
+        for file in (self._index / name for name in records.list_names(self._index) if name.endswith(".json")):
+            # An earlier version that deletes an entry leaves the copy of its record, but never this marker.
+            was_kept = file.with_suffix(".reported").exists()
+            if_removed = records.IfRemoved.RESTORE if was_kept else records.IfRemoved.REFUSE
+            try:
+                yield file, records.read(file, partial(_parse_entry, file.stem), if_removed)
+            except (OSError, records.Damaged) as error:
+                yield file, error
 
     def get(self, entry_id: str) -> QuarantineEntry:
         """Return the entry with this ID. Raises :class:`NotFound`."""
@@ -180,7 +191,7 @@ class Quarantine:
                 self._delete_record(entry)
 
     def _delete_record(self, entry: QuarantineEntry) -> None:
-        self._record_path(entry).unlink(missing_ok=True)
+        records.remove(self._record_path(entry))
         self._reported_marker_path(entry).unlink(missing_ok=True)
         sync_directory(self._index)
 
@@ -215,7 +226,7 @@ class Quarantine:
         if not self._index.is_dir():
             self._index.mkdir(mode=0o700, parents=True, exist_ok=True)
             sync_directory(self._index.parent)
-        replace_file(self._record_path(entry), json.dumps(asdict(entry), default=str, indent=2).encode())
+        records.write(self._record_path(entry), json.dumps(asdict(entry), default=str, indent=2).encode())
         return entry
 
 
@@ -264,17 +275,17 @@ def copy_tree(source: Path, target: Path) -> None:
 
     ``target`` appears only when the copy is complete.
     """
-    partial = target.with_name(f"{target.name}.partial")
-    if os.path.lexists(partial):
-        _remove(partial)
+    staged = target.with_name(f"{target.name}.partial")
+    if os.path.lexists(staged):
+        _remove(staged)
     try:
-        _run("cp", "--archive", "--reflink=auto", "--no-target-directory", "--", source, partial)
+        _run("cp", "--archive", "--reflink=auto", "--no-target-directory", "--", source, staged)
         _sync_file_system(target.parent)
     except OSError:
-        if os.path.lexists(partial):
-            _remove(partial)
+        if os.path.lexists(staged):
+            _remove(staged)
         raise
-    partial.rename(target)
+    staged.rename(target)
     sync_directory(target.parent)
 
 
@@ -333,16 +344,11 @@ def _new_id() -> str:
     return f"{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{os.urandom(2).hex()}"
 
 
-def _read_entry_record(file: Path) -> QuarantineEntry | None:
-    """Return the entry in a record, or None if the record is damaged. Fields of later releases are ignored."""
-    try:
-        record: dict[str, Any] = json.loads(file.read_bytes())
-        origin = Origin(*(str(record["origin"][field.name]) for field in fields(Origin)))
-        location = Path(record["location"])
-        covered_by = str(record.get("covered_by", ""))
-        entry = QuarantineEntry(
-            file.stem, float(record["created"]), origin, location, bool(record["complete"]), covered_by
-        )
-    except (OSError, ValueError, KeyError, TypeError):
-        return None
-    return entry if location.is_absolute() else None
+def _parse_entry(entry_id: str, content: bytes) -> QuarantineEntry:
+    """Return the entry in a record. Fields of later releases are ignored."""
+    record: dict[str, Any] = json.loads(content)
+    origin = Origin(*(str(record["origin"][field.name]) for field in fields(Origin)))
+    if not (location := Path(record["location"])).is_absolute():
+        raise ValueError(f"location: {location}")
+    covered_by = str(record.get("covered_by", ""))
+    return QuarantineEntry(entry_id, float(record["created"]), origin, location, bool(record["complete"]), covered_by)

@@ -11,8 +11,7 @@ from pathlib import Path
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.portable import files as portable_files
-from hasys.util import dataclass_json
-from hasys.util.files import replace_file
+from hasys.util import dataclass_json, records
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,14 +57,11 @@ class PlanFile:
 
     def load(self) -> RollingPlan | None:
         try:
-            plan: RollingPlan = dataclass_json.decode(RollingPlan, self.path.read_bytes())
-        except FileNotFoundError:
-            return None
-        except dataclass_json.DecodeError as error:
+            return records.read(self.path, dataclass_json.parser(RollingPlan), records.IfRemoved.ACCEPT)
+        except records.Damaged as error:
             raise Refused(
                 msg("cli_rolling.damaged", "{path} is damaged ({error}); delete it", path=self.path, error=error)
             ) from None
-        return plan
 
     def load_unfinished(self) -> RollingPlan:
         if (plan := self.load()) is None or plan.is_finished:
@@ -73,7 +69,7 @@ class PlanFile:
         return plan
 
     def save(self, plan: RollingPlan) -> None:
-        replace_file(self.path, dataclass_json.encode(plan))
+        records.write(self.path, dataclass_json.encode(plan))
 
     @contextmanager
     def lock(self) -> Iterator[None]:

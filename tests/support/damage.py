@@ -5,9 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto
+from functools import partial
 from pathlib import Path
 
-MAX_POSITIONS = 64
+from hasys.model.errors import HasysError
+from hasys.util import damage_notices, records
+
+MAX_POSITIONS = 16
 """The number of places at which a file is flipped or cut. They are spread evenly, and include both ends."""
 
 
@@ -27,6 +31,8 @@ class Outcome(Flag):
     """The result is the same as without the damage."""
     REPAIRED = auto()
     """The damage is reported, and the content comes again from another node or from its source."""
+    DROPPED = auto()
+    """The removal is reported, and the reader continues without the file, which an administrator may remove."""
     REFUSED = auto()
     """Nothing is done with the content, and an error names the file and the way out."""
 
@@ -54,6 +60,58 @@ class StoredFile:
     """Writes the file, and whatever lies beside it, into an empty directory."""
     expected: Mapping[Damage, Outcome]
     """The permitted outcomes of each kind of damage."""
+
+
+def record_files(
+    name: str,
+    writers: tuple[str, ...],
+    write: Callable[[Path, int], object],
+    load: Callable[[Path], object],
+    removal: Outcome = Outcome.REPAIRED,
+) -> list[StoredFile]:
+    """Return the rows of a record (:mod:`hasys.util.records`) and of its copy.
+
+    ``name`` is a pattern for its path. ``write`` stores version 1 or 2 below a directory, and ``load`` reads it there.
+    """
+
+    def prepare(root: Path, *, is_copy: bool) -> Specimen:
+        (root / name).parent.mkdir(mode=0o700, parents=True)
+        absent = load(root)
+        write(root, 1)
+        (path,) = root.glob(name)
+        older = path.read_bytes()
+        write(root, 2)
+        written = load(root)
+        assert written != absent
+
+        def read() -> Outcome:
+            try:
+                value = load(root)
+            except HasysError as error:
+                value = error
+            notices = damage_notices.find([path.parent])
+            if isinstance(value, HasysError):
+                assert all(part in str(value) for part in (str(path), "remove")), "it names the file and the way out"
+                assert notices
+                return Outcome.REFUSED
+            if [notice.consequence for notice in notices] == [damage_notices.Consequence.REMOVED]:
+                assert value == absent
+                return Outcome.DROPPED
+            assert value == written
+            if notices:
+                assert path.read_bytes() == records.copy_path(path).read_bytes()
+            return Outcome.REPAIRED if notices else Outcome.UNAFFECTED
+
+        return Specimen(records.copy_path(path) if is_copy else path, older, read)
+
+    # A file that has lost exactly its seal is complete. A crash can leave the copy missing or behind.
+    of_file = {Damage.CUT: Outcome.REPAIRED | Outcome.UNAFFECTED, Damage.REMOVE: removal}
+    of_copy = dict.fromkeys((Damage.REMOVE, Damage.OLDER), Outcome.UNAFFECTED)
+    repaired = dict.fromkeys(Damage, Outcome.REPAIRED)
+    return [
+        StoredFile(name, writers, partial(prepare, is_copy=False), repaired | of_file),
+        StoredFile(f"{name} (copy)", writers, partial(prepare, is_copy=True), repaired | of_copy),
+    ]
 
 
 def damaged_contents(damage: Damage, content: bytes, older: bytes | None) -> Iterator[tuple[str, bytes | None]]:

@@ -20,7 +20,7 @@ from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.node.membership import peer_replacement
 from hasys.node.membership.new_member import NewMember
 from hasys.node.membership.peer_replacement import ReplacementPlan
-from hasys.util import grpc_event_loop
+from hasys.util import grpc_event_loop, records
 from hasys.util.waiting import Attempts
 from hasys.workflows.membership.replacement import POLL_SECONDS, finish_reinstallation
 
@@ -49,7 +49,7 @@ def replace_peer(
                 echo(advice)
             print_instructions()
         grpc_event_loop.run(_finish(old, timeout, confirmed=confirmed))
-        (config.data_dir / REQUEST_FILE).unlink(missing_ok=True)
+        records.remove(config.data_dir / REQUEST_FILE)
     except OSError as e:
         raise Refused(f"{e.filename or config.data_dir}: {e.strerror}") from None
     echo(

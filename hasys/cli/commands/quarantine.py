@@ -19,7 +19,7 @@ from rich.text import Text
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.log_format import escape_unprintable
 from hasys.node.recovery.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
@@ -52,13 +52,14 @@ def list_entries(output: str, config: Path | None) -> None:
     """List this node's entries, the oldest first."""
     index = open_quarantine_index(config)
     described = [_entry_json(entry) for entry in index.entries()]
-    for record in index.damaged():
+    for record, cause in index.damaged().items():
         echo(
             msg(
                 "cli_quarantine.record_damaged",
                 "{record} is damaged; the data that it describes is still on the disk",
                 record=record,
-            ),
+            )
+            + concat(" (", cause, ")"),
             err=True,
         )
     if output == "json":

@@ -20,7 +20,7 @@ from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE
 from hasys.store.sites.generations import replay_log
-from hasys.util import grpc_event_loop
+from hasys.util import grpc_event_loop, records
 from hasys.util.files import sync_directory
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import Attempts
@@ -125,7 +125,7 @@ def _read_local_groups(config: NodeConfig) -> list[str]:
 
 def _stop_join_server(cluster_dir: Path) -> None:
     """Withdraw the invitations and wait until the join server has exited, so that a new one can use its port."""
-    invitations.invitations_path(cluster_dir).unlink(missing_ok=True)
+    records.remove(invitations.invitations_path(cluster_dir))
     for _ in Attempts(JOIN_SERVER_EXIT_SECONDS):
         if (lock := invitations.acquire_server_lock(cluster_dir)) is not None:
             os.close(lock)

@@ -17,7 +17,7 @@ from hasys.linux.procfs import boot_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.portable import files as portable_files
-from hasys.util.files import replace_file
+from hasys.util import records
 
 MANAGER_SUFFIX = ".manager"
 """The suffix of a directory that is prepared for a web manager. It is unambiguous because member names have no dot."""
@@ -90,11 +90,8 @@ def read(cluster_dir: Path) -> InvitationList:
     """Read the invitations. A missing file means that there are none; a damaged file raises :class:`ConfigRefused`."""
     file = invitations_path(cluster_dir)
     try:
-        data = json.loads(file.read_text("utf-8"))
-        return InvitationList(int(data["port"]), tuple(Invitation(**entry) for entry in data["all"]))
-    except FileNotFoundError:
-        return InvitationList()
-    except (OSError, ValueError, KeyError, TypeError) as e:
+        return records.read(file, _parse, records.IfRemoved.ACCEPT) or InvitationList()
+    except (OSError, records.Damaged) as e:
         raise ConfigRefused(
             msg(
                 "join_server.invitations_unreadable",
@@ -105,14 +102,20 @@ def read(cluster_dir: Path) -> InvitationList:
         ) from None
 
 
+def _parse(content: bytes) -> InvitationList:
+    data = json.loads(content)
+    return InvitationList(int(data["port"]), tuple(Invitation(**entry) for entry in data["all"]))
+
+
 def write(cluster_dir: Path, invitations: InvitationList) -> None:
     """Write the invitations atomically and durably. Raises ``OSError``."""
-    replace_file(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
+    records.write(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
 
 
 def remove_files(cluster_dir: Path) -> None:
     """Remove the invitations, which makes a running join server exit, and the server's lock and log."""
-    for file in (invitations_path(cluster_dir), cluster_dir / _LOCK_FILE, cluster_dir / LOG_FILE):
+    records.remove(invitations_path(cluster_dir))
+    for file in (cluster_dir / _LOCK_FILE, cluster_dir / LOG_FILE):
         file.unlink(missing_ok=True)
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.util import dataclass_json
-from hasys.util.files import read_or_empty, replace_file
+from hasys.util import dataclass_json, records
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,9 +37,11 @@ class Journal:
 
     def __init__(self, file: Path) -> None:
         self._file = file
-        content = read_or_empty(file)
-        self.state: Unfinished = dataclass_json.decode(Unfinished, content) if content else Unfinished()
+        try:
+            self.state = records.read(file, dataclass_json.parser(Unfinished)) or Unfinished()
+        except records.Damaged as error:
+            raise records.refusal(file, error) from None
 
     def save(self, state: Unfinished) -> None:
-        replace_file(self._file, dataclass_json.encode(state))
+        records.write(self._file, dataclass_json.encode(state))
         self.state = state

@@ -22,30 +22,37 @@ from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.node.protection.programs import show_unit
 from hasys.node.protection.takeover import read_socket_units, take_over
 from hasys.node.step_runner import require_root
-from hasys.util import dataclass_json
-from hasys.util.files import ensure_private_directory, read_or_empty, replace_file
+from hasys.util import dataclass_json, records
+from hasys.util.files import ensure_private_directory
 
 RECORD_DIRECTORY = "unprotect"
 """The directory, next to node.yaml, with the handbacks that are not finished."""
 
 
+def read_handback(file: Path) -> Handback | None:
+    """Return the unfinished handback in a file, if there is one. Raises :class:`Refused` or ``OSError``."""
+    try:
+        return records.read(file, dataclass_json.parser(Handback), records.IfRemoved.REFUSE)
+    except records.Damaged as error:
+        raise records.refusal(file, error) from None
+
+
 def get_handlers(config: NodeConfig) -> Handlers:
     """Return the handler of each step. Raises :class:`Refused` without root."""
     require_root()
-    node, records = config.name, config.path.parent / RECORD_DIRECTORY
+    node, directory = config.name, config.path.parent / RECORD_DIRECTORY
 
     def save(handback: Handback) -> None:
-        ensure_private_directory(records)
-        replace_file(_record_file(records, handback.group), dataclass_json.encode(handback))
+        ensure_private_directory(directory)
+        records.write(_record_file(directory, handback.group), dataclass_json.encode(handback))
 
     def load(group: str) -> Handback | None:
-        saved = read_or_empty(_record_file(records, group))
-        return dataclass_json.decode(Handback, saved) if saved else None
+        return read_handback(_record_file(directory, group))
 
     def forget(group: str) -> None:
-        _record_file(records, group).unlink(missing_ok=True)
+        records.remove(_record_file(directory, group))
         with suppress(OSError):  # Another group has a record.
-            records.rmdir()
+            directory.rmdir()
 
     def give_back(request: Handback) -> Findings:
         try:
@@ -82,5 +89,5 @@ def _check(needed: Prerequisites) -> Findings:
     return replace(findings, obstacles=(*findings.obstacles, *writers))
 
 
-def _record_file(records: Path, group: str) -> Path:
-    return records / f"{Path(group).name}.json"
+def _record_file(directory: Path, group: str) -> Path:
+    return directory / f"{Path(group).name}.json"

@@ -28,7 +28,7 @@ from hasys.resources.config_file.content_encoding import to_file_bytes
 from hasys.resources.config_file.driver import desired_ownership
 from hasys.resources.config_file.managed_file import ManagedFile, SyncAction, choose_sync_action, digest
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
-from hasys.util import commands, dataclass_json, systemd
+from hasys.util import commands, dataclass_json, records, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file, sync_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
@@ -59,12 +59,9 @@ class StandalonePlan:
 def read_record(config: NodeConfig) -> Record | None:
     """Return the record, or None if the node is not in standalone mode."""
     try:
-        record: Record = dataclass_json.decode(Record, config.standalone_marker.read_bytes())
-    except FileNotFoundError:
-        return None
-    except dataclass_json.DecodeError as error:
-        raise Refused(f"{config.standalone_marker}: {error}") from None
-    return record
+        return records.read(config.standalone_marker, dataclass_json.parser(Record), records.IfRemoved.REFUSE)
+    except records.Damaged as error:
+        raise Refused(concat(config.standalone_marker, ": ", str(error))) from None
 
 
 def plan_standalone(
@@ -170,7 +167,7 @@ def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
     for unit in shutdown.list_node_units(config):
         drop_in = systemd.UNIT_DIR / f"{unit}.d" / units.DROP_IN_NAME
         systemd.block_start(drop_in, units.HEADER, marker=str(config.standalone_marker).replace("%", "%%"))
-    replace_file(config.standalone_marker, dataclass_json.encode(record))
+    records.write(config.standalone_marker, dataclass_json.encode(record))
     systemd.reload()
     shutdown.shut_down(config, persistent_object_cache.read_objects(config))
     groups = {group.metadata.name: group for group in plan.groups}
@@ -189,7 +186,7 @@ def enter(config: NodeConfig, plan: StandalonePlan) -> Record:
         replace_file(
             path, files.get(name, text).encode(), 0o600 if path.name == units.ENVIRONMENT_NAME else PUBLIC_MODE
         )
-    replace_file(config.standalone_marker, dataclass_json.encode(record := replace(record, is_prepared=True)))
+    records.write(config.standalone_marker, dataclass_json.encode(record := replace(record, is_prepared=True)))
     return record
 
 
@@ -265,7 +262,7 @@ def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bo
             )
         )
     clusters = [find_cluster(name) for name in record.databases]
-    replace_file(config.standalone_marker, dataclass_json.encode(replace(record, is_prepared=False)))
+    records.write(config.standalone_marker, dataclass_json.encode(replace(record, is_prepared=False)))
     _stop_units(config, record)
     for cluster in clusters:
         database.close(cluster)
@@ -278,8 +275,7 @@ def leave(config: NodeConfig, record: Record, prevailing: Collection[str]) -> bo
     for name in record.files:
         systemd.remove_drop_in(systemd.UNIT_DIR / name)
     sync_directory(systemd.UNIT_DIR)
-    config.standalone_marker.unlink()
-    sync_directory(config.standalone_marker.parent)
+    records.remove(config.standalone_marker)
     for unit in shutdown.list_node_units(config):
         systemd.remove_drop_in(systemd.UNIT_DIR / f"{unit}.d" / units.DROP_IN_NAME)
     systemd.enable_and_start(node_unit_name(config))

@@ -12,14 +12,13 @@ from pathlib import Path
 
 import anyio
 from anyio import to_thread
-from google.protobuf.message import DecodeError
 
 from hasys.api.schema import kinds
 from hasys.config import NodeConfig
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.state_sender_base import ChangeSender
-from hasys.util.files import replace_file
+from hasys.util import records
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -39,10 +38,10 @@ def cache_path(config: NodeConfig) -> Path:
 def read(path: Path) -> WatchBatch | None:
     """Return the cached objects, or None if the file is missing or unreadable."""
     try:
-        listing = api_pb2.ListResponse.FromString(path.read_bytes())
-    except (OSError, DecodeError):
+        listing = records.read(path, api_pb2.ListResponse.FromString)
+    except (OSError, records.Damaged):
         return None
-    return WatchBatch([(obj, False) for obj in listing.objects], synced=True)
+    return None if listing is None else WatchBatch([(obj, False) for obj in listing.objects], synced=True)
 
 
 def read_objects(config: NodeConfig) -> list[pb.Object]:
@@ -106,4 +105,4 @@ class DiskCache(ChangeSender):
 
 def _write_file(path: Path, data: bytes) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    replace_file(path, data)
+    records.write(path, data)

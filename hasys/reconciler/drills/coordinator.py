@@ -45,8 +45,8 @@ from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import Deadline, DiskProbe, ProgressProbe
 from hasys.resources.drill_behavior import drill_obstacle
-from hasys.util import dataclass_json
-from hasys.util.files import ensure_private_directory, replace_file
+from hasys.util import dataclass_json, records
+from hasys.util.files import ensure_private_directory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -231,11 +231,11 @@ class DrillCoordinator:
         with suppress(HasysError):
             await self._cgroup.destroy()
         try:
-            paths = json.loads(await to_thread.run_sync(self._clone_list.read_bytes))
-        except FileNotFoundError:
-            return
-        except ValueError:
+            paths = await to_thread.run_sync(records.read, self._clone_list, json.loads, records.IfRemoved.ACCEPT)
+        except records.Damaged:
             paths = []
+        if paths is None:
+            return
         try:
             for pause in (*CLEANUP_RETRY_SECONDS, None):
                 async with self._spawn("remove", paths) as process:
@@ -245,7 +245,7 @@ class DrillCoordinator:
                 if pause is None:
                     raise OSError(f"exit status {exit_status}")
                 await anyio.sleep(pause)
-            await to_thread.run_sync(self._clone_list.unlink)
+            await to_thread.run_sync(records.remove, self._clone_list)
         except OSError as e:
             log.warning("cannot remove the drill's clones in %s: %s", ", ".join(paths), e)
 
@@ -431,7 +431,7 @@ class DrillCoordinator:
     async def _list_clones(self, drill: Drill, paths: Iterable[str]) -> None:
         drill.clones += paths
         await to_thread.run_sync(ensure_private_directory, self._clone_list.parent)
-        await to_thread.run_sync(replace_file, self._clone_list, json.dumps(drill.clones).encode())
+        await to_thread.run_sync(records.write, self._clone_list, json.dumps(drill.clones).encode())
 
     async def _execute(self, drill: Drill, restored: Mapping[str, str]) -> None:
         """Clone the other data, run the resources in the sandbox, and fill in the drill's report."""

@@ -17,7 +17,8 @@ from anyio import to_thread
 from hasys.model.errors import HasysError, NotFound
 from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.reconciler.groups.node_context import NodeContext
-from hasys.util.files import ensure_private_directory, replace_file, sync_directory
+from hasys.util import records
+from hasys.util.files import ensure_private_directory
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -38,12 +39,14 @@ class LocalStops:
         self._added = anyio.Event()
         self._resubmit_at: dict[str, float] = {}
         with suppress(OSError):
-            context.local_stops.update(file.name for file in directory.iterdir() if not file.name.startswith("."))
+            for name in records.list_names(directory):  # A stop that an earlier version has ended must not return.
+                if records.is_marked(directory / name, records.IfRemoved.ACCEPT):
+                    context.local_stops.add(name)
 
     async def add(self, group: str) -> None:
         """Stop a group. Raises ``OSError`` without any effect."""
         await to_thread.run_sync(ensure_private_directory, self._directory)
-        await to_thread.run_sync(replace_file, self._directory / group, b"")
+        await to_thread.run_sync(records.write, self._directory / group, b"")
         self._context.local_stops.add(group)
         self._added.set()
         self._on_change()
@@ -51,8 +54,7 @@ class LocalStops:
     async def remove(self, group: str) -> None:
         """Let a group run again. Raises ``OSError``."""
         if group in self._context.local_stops:
-            await anyio.Path(self._directory / group).unlink(missing_ok=True)
-            await to_thread.run_sync(sync_directory, self._directory)
+            await to_thread.run_sync(records.remove, self._directory / group)
             self._context.local_stops.discard(group)
             self._resubmit_at.pop(group, None)
             self._on_change()

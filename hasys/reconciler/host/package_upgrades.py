@@ -12,17 +12,15 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from google.protobuf.message import DecodeError
-
 from hasys.config import NodeConfig
 from hasys.directories.storage.scratch_layers import Layer, ScratchLayers
 from hasys.model.coded_messages import msg
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit import start_blocker
 from hasys.util import commands, systemd
 from hasys.util.package_holds import PackageHolds
 from hasys.util.quarantine import NoSpace, Origin, Quarantine
-from hasys.v1 import api_pb2
 
 RELOAD_TIMEOUT_SECONDS = 20.0
 
@@ -79,10 +77,7 @@ class PackageUpgrade:
 
     def _units(self) -> dict[str, list[tuple[str, str]]]:
         """Return the units of this node's groups, each with the group and name of its resources."""
-        try:
-            objects = api_pb2.ListResponse.FromString(self._config.object_cache_file.read_bytes()).objects
-        except (OSError, DecodeError):
-            return {}
+        objects = persistent_object_cache.read_objects(self._config)
         groups = {
             obj.group.metadata.name
             for obj in objects

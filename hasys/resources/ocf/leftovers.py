@@ -17,7 +17,7 @@ from anyio import to_thread
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.ocf.pending_stops import IDLE_POLL_SECONDS
 from hasys.resources.ocf.stop_requests import list_markers
-from hasys.util.files import replace_file
+from hasys.util import records
 
 log = logging.getLogger(__name__)
 
@@ -27,12 +27,12 @@ FILE_NAME = "ocf-started.json"
 class Leftovers:
     """A file with the boot ID of each stop marker. It is written in the background, so that no start waits for it."""
 
-    def __init__(self, data_dir: Path, records: RuntimeRecords) -> None:
-        self._path, self._records = data_dir / FILE_NAME, records
+    def __init__(self, data_dir: Path, runtime: RuntimeRecords) -> None:
+        self._path, self._records = data_dir / FILE_NAME, runtime
         self._saved: dict[str, str] = {}
-        with suppress(OSError, ValueError, TypeError):
-            self._saved = dict(json.loads(self._path.read_bytes()))
-        self._from_earlier_boots = {key: boot for key, boot in self._saved.items() if boot != records.boot_id}
+        with suppress(OSError, records.Damaged):
+            self._saved = records.read(self._path, lambda content: dict(json.loads(content))) or {}
+        self._from_earlier_boots = {key: boot for key, boot in self._saved.items() if boot != runtime.boot_id}
         self._has_failed = False
 
     def take(self, group: str, name: str) -> bool:
@@ -53,7 +53,7 @@ class Leftovers:
         if (entries := self._from_earlier_boots | marked) == self._saved:
             return
         try:
-            await to_thread.run_sync(replace_file, self._path, json.dumps(entries).encode(), abandon_on_cancel=True)
+            await to_thread.run_sync(records.write, self._path, json.dumps(entries).encode(), abandon_on_cancel=True)
         except OSError as error:
             if not self._has_failed:
                 log.warning("cannot write %s: %s", self._path, error.strerror)

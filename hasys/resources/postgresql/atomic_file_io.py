@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pwd
 import shutil
@@ -9,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.linux import selinux
+from hasys.util import records
 from hasys.util.files import replace_file, replacing
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
@@ -30,6 +32,11 @@ def owner_ids(user: str) -> tuple[int, int]:
 def write_file(path: Path, text: str, user: str, mode: int = 0o600, *, durable: bool = True) -> None:
     """Create or atomically replace a file that belongs to ``user``. Raise ``OSError`` on failure."""
     _replace(path, text, owner_ids(user), mode, durable=durable)
+
+
+def write_record(path: Path, content: object, user: str) -> None:
+    """Create or replace a JSON record of hasys that belongs to ``user``. Raise ``OSError`` on failure."""
+    records.write(path, json.dumps(content).encode() + b"\n", owner=owner_ids(user) if os.geteuid() == 0 else None)
 
 
 def make_runtime_directory(directory: Path) -> None:

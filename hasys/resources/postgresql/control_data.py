@@ -18,10 +18,10 @@ from pathlib import Path
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file
+from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file, write_record
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import commands
-from hasys.util.files import sync_directory
+from hasys.util import commands, records
+from hasys.util.files import read_or_empty, sync_directory
 
 PLACEHOLDER_REASON = "not used here"
 """The reason that is written to a history file which only reserves a timeline number."""
@@ -135,13 +135,8 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
     """
     file = _marker_path(cluster)
     try:
-        stored = json.loads(file.read_bytes())
-        spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
-        kind, is_local = ReplicaMarkerKind(stored["note"]), bool(stored.get("may_have_local_commits"))
-        return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local)
-    except FileNotFoundError:
-        return ReplicaMarker()
-    except (OSError, ValueError, KeyError, TypeError) as e:
+        return records.read(file, _parse_marker, _removal_rule(file)) or ReplicaMarker()
+    except (OSError, records.Damaged) as e:
         raise PermanentError(
             msg(
                 "postgresql.marker_unreadable",
@@ -150,6 +145,21 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
                 error=e,
             )
         ) from None
+
+
+def _parse_marker(content: bytes) -> ReplicaMarker:
+    stored = json.loads(content)
+    spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
+    kind, is_local = ReplicaMarkerKind(stored["note"]), bool(stored.get("may_have_local_commits"))
+    return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local)
+
+
+def _removal_rule(file: Path) -> records.IfRemoved:
+    """The control file still shows a former primary, whereas data that is being rebuilt must never be started."""
+    with suppress(ValueError, LookupError, TypeError, AttributeError):
+        if _parse_marker(read_or_empty(records.copy_path(file))).note is ReplicaMarkerKind.PRIMARY:
+            return records.IfRemoved.ACCEPT
+    return records.IfRemoved.REFUSE
 
 
 def set_marker(
@@ -162,10 +172,9 @@ def set_marker(
 def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
     """Durably replace the marker file, which records a replica's special state. An empty marker has no file."""
     if marker == ReplicaMarker():
-        _marker_path(cluster).unlink(missing_ok=True)
-        sync_directory(_marker_path(cluster).parent)
+        records.remove(_marker_path(cluster))
     else:
-        write_file(_marker_path(cluster), json.dumps(asdict(marker)) + "\n", cluster.user)
+        write_record(_marker_path(cluster), asdict(marker), cluster.user)
 
 
 def record_rebuild_success(cluster: PostgresCluster, source_timeline: int) -> None:

@@ -28,7 +28,7 @@ class LogDirectory:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path = path
         self._fds: dict[str, int] = {}
         self._reserve = Borrower(path / LOCK_FILE, keep=_RESERVED_FOR_OTHERS_BYTES)
         portable_files.make_private_directory(path)
@@ -37,7 +37,7 @@ class LogDirectory:
     def read(self, name: str) -> bytes | None:
         """Return the whole file, or None if it does not exist."""
         try:
-            return (self._path / name).read_bytes()
+            return (self.path / name).read_bytes()
         except FileNotFoundError:
             return None
 
@@ -45,7 +45,7 @@ class LogDirectory:
         """Create or truncate a file and write ``data``. Nothing is durable before :meth:`sync`."""
         self._close_file(name)
         flags = os.O_CREAT | os.O_TRUNC | os.O_WRONLY
-        fd = self._fds[name] = self._reserve.run(partial(portable_files.open_file, self._path / name, flags, 0o600))
+        fd = self._fds[name] = self._reserve.run(partial(portable_files.open_file, self.path / name, flags, 0o600))
         self._write_all(fd, data)
 
     def append(self, name: str, data: bytes) -> None:
@@ -54,7 +54,7 @@ class LogDirectory:
         """
         fd = self._fds.get(name)
         if fd is None:
-            fd = self._fds[name] = portable_files.open_file(self._path / name, os.O_WRONLY | os.O_APPEND)
+            fd = self._fds[name] = portable_files.open_file(self.path / name, os.O_WRONLY | os.O_APPEND)
         self._write_all(fd, data)
 
     def overwrite(self, name: str, offset: int, data: bytes) -> None:
@@ -65,7 +65,7 @@ class LogDirectory:
         """
         fd = self._fds.get(name)
         if fd is None:
-            fd = self._fds[name] = portable_files.open_file(self._path / name, os.O_WRONLY)
+            fd = self._fds[name] = portable_files.open_file(self.path / name, os.O_WRONLY)
         if portable_files.write_at(fd, data, offset) != len(data):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -76,24 +76,18 @@ class LogDirectory:
     def rename(self, old: str, new: str) -> None:
         """Rename a file atomically. Until :meth:`sync_directory`, either name may exist after a power failure."""
         self._close_file(new)
-        self._reserve.run(partial(portable_files.replace, self._path / old, self._path / new))
+        self._reserve.run(partial(portable_files.replace, self.path / old, self.path / new))
         if old in self._fds:
             self._fds[new] = self._fds.pop(old)
 
-    def remove_file(self, name: str) -> None:
-        """Remove a file durably."""
-        self._close_file(name)
-        (self._path / name).unlink()
-        self.sync_directory()
-
     def sync_directory(self) -> None:
         """Make all renames and new file names durable."""
-        sync_directory(self._path)
+        sync_directory(self.path)
         self._reserve.repay()  # A file that was replaced has freed its space.
 
     def try_lock(self) -> bool:
         """Lock the directory for this process until :meth:`close`. Return False if another process holds the lock."""
-        fd = portable_files.open_file(self._path / LOCK_FILE, os.O_CREAT | os.O_RDWR, 0o600)
+        fd = portable_files.open_file(self.path / LOCK_FILE, os.O_CREAT | os.O_RDWR, 0o600)
         try:
             portable_files.lock(fd)
         except BlockingIOError:
@@ -107,7 +101,7 @@ class LogDirectory:
         self._reserve.run(self._write_test_file, MIN_FREE_BYTES)
 
     def _write_test_file(self) -> None:
-        path = self._path / "probe"
+        path = self.path / "probe"
         try:
             with path.open("wb") as file:
                 file.write(bytes(MIN_FREE_BYTES))

@@ -40,9 +40,10 @@ from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft import awaited_survivor_file
 from hasys.store.raft.core import RaftCore
-from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
+from hasys.store.raft.journal import JOURNAL_FILE, OpenedJournal, WriteJob, open_journal
 from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
+from hasys.util import damage_notices
 from hasys.v1 import raft_pb2 as pb
 
 _Result = TypeVar("_Result")
@@ -115,6 +116,9 @@ class RaftEngine:
             directory = await loop.run_in_executor(self._disk_thread, self._lock_data_dir)
             startup = await loop.run_in_executor(self._disk_thread, self._prepare, directory)
             opened = await loop.run_in_executor(self._disk_thread, open_journal, directory)
+            if opened.loss_reason:
+                damage = self._data_dir / JOURNAL_FILE, damage_notices.Consequence.LOG_DISCARDED
+                await loop.run_in_executor(self._disk_thread, damage_notices.leave, *damage)
             contexts = await loop.run_in_executor(self._disk_thread, TlsContexts.load, self._config)
             await self._serve(opened, startup, contexts)
         except OSError as e:

@@ -13,10 +13,9 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from itertools import chain, count
 from pathlib import Path
-
-from google.protobuf.message import DecodeError
 
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
@@ -39,6 +38,7 @@ from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
 from hasys.store.sites.replica_selection import choose_recovery_node
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2
 
@@ -93,7 +93,7 @@ def schedule_takeover(
 
 def schedule_generation(directory: LogDirectory, previous: Membership, generation: pb.History) -> None:
     """Arrange for the next start to archive this member's log and begin ``generation``. Raises ``OSError``."""
-    _write_transition(directory, pb.Todo(name=_archive_suffix(directory, previous), begin=generation))
+    write_transition(directory, pb.Todo(name=_archive_suffix(directory, previous), begin=generation))
 
 
 def replay_log(directory: LogDirectory, config: NodeConfig) -> tuple[ClusterStateMachine, Journal, MembershipTracker]:
@@ -117,7 +117,7 @@ def schedule_yield(directory: LogDirectory, membership: Membership, *, to_surviv
     suffix = _archive_suffix(directory, membership)
     if to_survivor:
         log_files.replace_atomically(directory, FALLBACK_FILE, suffix.encode())
-    _write_transition(directory, pb.Todo(name=suffix, join=membership.encode()))
+    write_transition(directory, pb.Todo(name=suffix, join=membership.encode()))
 
 
 class ArchivedLog(LogDirectory):
@@ -136,50 +136,52 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
 
     Raises ``Refused`` if the transition file cannot be read, or ``OSError``.
     """
-    raw = directory.read(PENDING_FILE)
-    if raw is None:
+    if (transition := _read_transition(directory)) is None:
         return _startup_info(directory)
-    transition = _parse_transition(raw)
     archive_log(directory, transition.name)
     if transition.HasField("begin"):
         _write_new_generation_journal(directory, transition.begin)
     else:
-        log_files.replace_atomically(directory, KNOWN_MEMBERS_FILE, transition.join)
-    directory.remove_file(PENDING_FILE)
+        records.write(directory.path / KNOWN_MEMBERS_FILE, transition.join)
+    records.remove(directory.path / PENDING_FILE)
     return _startup_info(directory)
 
 
 def cancel_transition(directory: LogDirectory) -> None:
     """Withdraw the scheduled transition of a stopped store, or complete one that has begun to archive the log."""
-    if (raw := directory.read(PENDING_FILE)) is None:
+    if (transition := _read_transition(directory)) is None:
         return
-    suffix = _parse_transition(raw).name
+    suffix = transition.name
     if all(directory.read(f"{file}.{suffix}") is None for file in (SNAPSHOT_FILE, MARKERS_FILE, JOURNAL_FILE)):
-        directory.remove_file(PENDING_FILE)
+        records.remove(directory.path / PENDING_FILE)
     else:
         run_pending_transition(directory)
 
 
-def _parse_transition(raw: bytes) -> pb.Todo:
+def _read_transition(directory: LogDirectory) -> pb.Todo | None:
+    """A removed file is not restored: an earlier version may have completed the transition, and a second would harm."""
     try:
-        return pb.Todo.FromString(raw)
-    except DecodeError:
+        return records.read(directory.path / PENDING_FILE, pb.Todo.FromString, records.IfRemoved.ACCEPT)
+    except records.Damaged:
         raise Refused(
             msg(
                 "site_takeover.pending_file_unreadable",
                 "cannot read {path}; remove it and run the command again",
-                path=PENDING_FILE,
+                path=directory.path / PENDING_FILE,
             )
         ) from None
 
 
 def _startup_info(directory: LogDirectory) -> StartupInfo:
     """Return the members to contact if this member has yielded and has no new log yet."""
-    encoded = directory.read(KNOWN_MEMBERS_FILE) if directory.read(JOURNAL_FILE) is None else None
-    if encoded is None:
+    members = None
+    if directory.read(JOURNAL_FILE) is None:
+        with suppress(records.Damaged):  # The members in node.yaml tell it about the others.
+            members = records.read(directory.path / KNOWN_MEMBERS_FILE, Membership.decode)
+    if members is None:
         return StartupInfo()
     return StartupInfo(
-        Membership.decode(encoded).with_all_non_voting(),
+        members.with_all_non_voting(),
         join_reason=msg("site_takeover.log_given_up", "it gave up its log for that of a later cluster generation"),
     )
 
@@ -206,8 +208,9 @@ def _archive_suffix(directory: LogDirectory, membership: Membership) -> str:
     return next(name for name in names if directory.read(f"{JOURNAL_FILE}.{name}") is None)
 
 
-def _write_transition(directory: LogDirectory, transition: pb.Todo) -> None:
-    log_files.replace_atomically(directory, PENDING_FILE, transition.SerializeToString())
+def write_transition(directory: LogDirectory, transition: pb.Todo) -> None:
+    """Schedule a transition for the next start of the store. Raises ``OSError``."""
+    records.write(directory.path / PENDING_FILE, transition.SerializeToString())
 
 
 def archive_log(directory: LogDirectory, suffix: str) -> None:

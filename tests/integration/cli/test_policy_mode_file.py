@@ -17,6 +17,7 @@ from hasys.model.errors import ConfigRefused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.guard.policy_follower import PolicyFollower
 from hasys.store import sealed_arbiter_files
+from hasys.util import records
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
@@ -128,6 +129,7 @@ async def test_credentials_of_a_bucket_are_installed_when_the_node_begins_to_use
 @pytest.mark.parametrize("content", ["", "[]", '{"step": 1}', "[" * 100_000], ids=range(4))
 async def test_damaged_mode_file_is_refused_instead_of_falling_back_to_node_yaml(node: Node, content: str) -> None:
     await node.follow(PolicyRecord(SAFE_MODE, 2))
-    node.config.mode_file.write_text(content)
+    for file in (node.config.mode_file, records.copy_path(node.config.mode_file)):
+        file.write_text(content)
     with pytest.raises(ConfigRefused, match=pattern("node_config.mode_file_unreadable")):
         load(node.config.path)

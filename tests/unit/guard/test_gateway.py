@@ -6,6 +6,7 @@ import errno
 
 import pytest
 
+from hasys.guard import ownership_tokens, worker_thread
 from hasys.guard.gateway import load_records
 from hasys.guard.protocol import StandbyGroup, StoreEndpoint
 from hasys.lease.gateway_lease import SILENCE_TTLS
@@ -89,16 +90,16 @@ def test_forced_failover_is_refused_while_the_peer_runs_the_group(pair):
 
 def test_records_survive_a_reboot(tmp_path):
     path = tmp_path / "gateway"
-    assert load_records(path) == RecordFile()
+    assert load_records(path, tmp_path / "tokens") == RecordFile()
     path.write_text('{"web": {"standalone": true}, "db": {"standalone": false}, "mail": {"superseded": true}}')
-    assert load_records(path) == RecordFile({"web": True, "db": False}, frozenset({"mail"}))
+    assert load_records(path, tmp_path / "tokens") == RecordFile({"web": True, "db": False}, frozenset({"mail"}))
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"web": 1}', '{"web": {}}', "\0\0\0"])
 def test_damaged_records_are_refused_with_advice(tmp_path, content):
     (tmp_path / "gateway").write_text(content)
     with pytest.raises(Refused, match="remove the file while the peer is running"):
-        load_records(tmp_path / "gateway")
+        load_records(tmp_path / "gateway", tmp_path / "tokens")
 
 
 def test_full_heartbeat_fits_into_one_packet_and_its_echo_has_the_same_size():
@@ -157,3 +158,15 @@ def test_standby_reports_a_group_that_the_active_does_not_offer(pair):
     pair.peer_groups["mail"] = GroupState.RETAINED | GroupState.OFFERED | GroupState.RUNNING
     pair.advance(TIMING.ttl, web=(1, 1), db=(1, 1))
     assert not pair.guard.health().message
+
+
+def test_records_that_were_removed_with_the_tokens_stay_removed(tmp_path):
+    """The manual tells an administrator to remove both, so that the node does not start a group that has moved."""
+    path, tokens = tmp_path / "gateway", tmp_path / "tokens"
+    worker_thread.save(path, {"web": {"standalone": True}})
+    worker_thread.save(tokens, {"web": 5})
+    for file in (path, tokens):
+        file.unlink()
+    for _ in range(2):
+        assert (ownership_tokens.load(tokens), load_records(path, tokens).records) == ({}, {})
+        worker_thread.save(tokens, {})

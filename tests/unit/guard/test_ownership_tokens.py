@@ -15,6 +15,7 @@ from hasys.guard.state_file import PersistentState, StateFile
 from hasys.lease.holder import ISOLATION_TTLS, LeaseHolder
 from hasys.lease.holder_state import HolderState
 from hasys.model.errors import Refused
+from hasys.util import records
 from tests.proofs import proves
 from tests.support.full_disk import limit_file_size
 from tests.support.guard.fakes import TIMING
@@ -130,7 +131,8 @@ def test_token_file_is_replaced_atomically_and_refused_when_corrupt(tmp_path: Pa
     worker_thread.save(path, {"web": 5})
     worker_thread.save(path, {"web": 6, "db": 1})
     assert ownership_tokens.load(path) == {"web": 6, "db": 1}
-    assert [p.name for p in path.parent.iterdir()] == ["tokens"]
+    assert {*path.parent.iterdir()} == {path, records.copy_path(path)}
+    records.copy_path(path).unlink()
     for corrupt in (b'{"web": 6', b"[]", b"[" * 9999, b'{"web": -1}', b'{"web": 1e400}', b'{"web": %d}' % 2**64):
         path.write_bytes(corrupt)
         with pytest.raises(Refused, match=pattern("guard_tokens.unreadable")):
@@ -188,4 +190,4 @@ def test_partial_write_keeps_previous_token_file(tmp_path: Path) -> None:
     with limit_file_size(20), pytest.raises(OSError, match="File too large"):
         worker_thread.save(path, {"a-group-with-a-long-name": 6, "db": 1})
     assert ownership_tokens.load(path) == {"web": 5}
-    assert [p.name for p in path.parent.iterdir()] == ["tokens"]
+    assert {*path.parent.iterdir()} == {path, records.copy_path(path)}

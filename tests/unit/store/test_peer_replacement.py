@@ -114,7 +114,7 @@ def test_only_the_first_journal_of_the_new_machine_votes_without_admission(confi
     assert journal is not None
     assert (journal.voting, journal.term) == (True, 1)
     for name in (JOURNAL_FILE, MARKERS_FILE):
-        directory.remove_file(name)
+        (directory.path / name).unlink()
     peer_replacement.prepare_log(config, directory)
     assert load_journal(directory) is None
     directory.close()

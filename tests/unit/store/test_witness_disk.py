@@ -68,5 +68,7 @@ async def test_warning_waits_for_a_leader_that_understands_it(cluster):
 
 @pytest.mark.parametrize(("is_shared", "mebibytes"), [(False, 32), (True, 12)])
 def test_every_witness_reserves_disk_space(tmp_path, is_shared, mebibytes):
-    witness_disk.WitnessDisk(SimpleNamespace(data_dir=tmp_path), None, is_shared=is_shared)._replenish_and_measure()
+    witness_disk.WitnessDisk(
+        SimpleNamespace(name="w", data_dir=tmp_path), None, is_shared=is_shared
+    )._replenish_and_measure()
     assert (tmp_path / "disk-reserve/blocks").stat().st_size == mebibytes << 20

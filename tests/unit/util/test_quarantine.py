@@ -145,7 +145,7 @@ def test_delete_removes_one_entry_and_does_not_follow_links(quarantine, data, tm
 def test_corrupt_record_is_reported_and_does_not_hide_other_entries(quarantine, data, tmp_path, text):
     entry = quarantine.register(ORIGIN, data)
     (tmp_path / "index" / "bad.json").write_text(text, errors="surrogateescape")
-    assert (quarantine.entries(), quarantine.damaged()) == ([entry], [tmp_path / "index" / "bad.json"])
+    assert (quarantine.entries(), list(quarantine.damaged())) == ([entry], [tmp_path / "index" / "bad.json"])
 
 
 def test_original_record_format_is_readable_and_unknown_fields_are_ignored(quarantine, tmp_path):

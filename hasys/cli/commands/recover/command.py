@@ -47,7 +47,7 @@ from hasys.node.standalone import mode
 from hasys.node.standalone.notice import describe_standalone
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store.backup_restore import find_running_member
-from hasys.util import systemd
+from hasys.util import records, systemd
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.volumes import repair
 from hasys.workflows.volumes.lookup import get_volume
@@ -149,7 +149,7 @@ def recover(
             _leave_standalone(config, consent, timeout, dry_run=dry_run)
         else:
             _enter_standalone(config, group, consent, dry_run=dry_run)
-    elif config is not None and config.standalone_marker.exists():
+    elif config is not None and records.exists(config.standalone_marker):
         raise Refused(describe_standalone(config))
     elif dry_run:
         plan = diagnose(observation.observe(require_context_path(), config), Request(group, node))

@@ -52,6 +52,7 @@ from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
 from hasys.resources.postgresql.settings import address_for_hba
 from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.util import records
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
@@ -238,7 +239,7 @@ class ManagedReplica(ReplicaRecordClient):
             self.keeper = None
         elif two_nodes is not None and not is_needed:
             with suppress(OSError):  # If a crash has left a copy, the next keeper would publish its outdated changes.
-                record_path(two_nodes.data_dir, self._resource).unlink()
+                records.remove(record_path(two_nodes.data_dir, self._resource))
 
     def on_policy_change(self) -> None:
         if not self._released.is_set():

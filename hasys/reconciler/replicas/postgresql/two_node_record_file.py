@@ -14,7 +14,7 @@ from google.protobuf import json_format
 
 from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.model.two_node_replica_record import LocalRecord
-from hasys.util.files import replace_file
+from hasys.util import records
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -31,21 +31,23 @@ def override_marker(path: Path) -> Path:
     return path.with_suffix(".override")
 
 
-def read(path: Path) -> LocalRecord:
-    """Return the stored copy, or an empty one if the file is missing or damaged."""
+def read(path: Path, *, is_writer: bool = False) -> LocalRecord:
+    """Return the stored copy, or an empty one if there is none or it is beyond repair."""
     try:
-        content = json.loads(path.read_bytes())
-        message = json_format.ParseDict(content["record"], pb.Copies(), ignore_unknown_fields=True)
-        return LocalRecord(replica_record_of(message), bool(content["pending"]), bool(content["forced"]))
-    except FileNotFoundError:
-        return LocalRecord()
-    except (OSError, ValueError, KeyError, TypeError, json_format.ParseError) as e:
+        return records.read(path, _parse, is_writer=is_writer) or LocalRecord()
+    except (OSError, records.Damaged) as e:
         log.warning("cannot read %s, so the store's replica record applies: %s", path, e)
         return LocalRecord()
+
+
+def _parse(data: bytes) -> LocalRecord:
+    content = json.loads(data)
+    message = json_format.ParseDict(content["record"], pb.Copies(), ignore_unknown_fields=True)
+    return LocalRecord(replica_record_of(message), bool(content["pending"]), bool(content["forced"]))
 
 
 def write(path: Path, local: LocalRecord) -> None:
     """Replace the stored copy durably. Raise ``OSError`` on failure."""
     record = json_format.MessageToDict(replica_record_message(local.record))
     content = {"record": record, "pending": local.is_pending, "forced": local.is_forced}
-    replace_file(path, json.dumps(content, sort_keys=True).encode() + b"\n")
+    records.write(path, json.dumps(content, sort_keys=True).encode() + b"\n")

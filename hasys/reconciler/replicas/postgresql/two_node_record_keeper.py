@@ -35,6 +35,7 @@ from hasys.model.two_node_replica_record import (
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas import standalone_flag
 from hasys.reconciler.replicas.postgresql import two_node_record_file
+from hasys.util import records
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -146,6 +147,8 @@ class TwoNodeRecordKeeper:
     async def run(self) -> None:
         """Publish local changes, adopt those of the store and answer the other node, until :meth:`close`."""
         with self._scope:
+            async with self._file_lock:  # An earlier version or a crash may have left the file without its copy.
+                await to_thread.run_sync(lambda: two_node_record_file.read(self._path, is_writer=True))
             while True:
                 self._wake, delay = anyio.Event(), IDLE_SECONDS
                 try:
@@ -163,7 +166,7 @@ class TwoNodeRecordKeeper:
         self._scope.cancel()
         async with self._file_lock:
             try:
-                await to_thread.run_sync(lambda: self._path.unlink(missing_ok=True))
+                await to_thread.run_sync(records.remove, self._path)
             except OSError as e:
                 log.warning("cannot remove %s: %s", self._path, e.strerror)
 

@@ -12,7 +12,8 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.atomic_file_io import write_record
+from hasys.util import records
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +41,8 @@ def handover_path(data: Path) -> Path:
 def read_handover(data: Path) -> Handover | None:
     """Return the state for a data directory, or None if it did not come from Patroni. Raise ``PermanentError``."""
     try:
-        return Handover(**json.loads(handover_path(data).read_bytes()))
-    except FileNotFoundError:
-        return None
-    except (OSError, ValueError, TypeError) as e:
+        return records.read(handover_path(data), lambda text: Handover(**json.loads(text)), records.IfRemoved.REFUSE)
+    except (OSError, records.Damaged) as e:
         raise PermanentError(
             msg(
                 "postgresql.handover_unreadable",
@@ -56,8 +55,8 @@ def read_handover(data: Path) -> Handover | None:
 
 def write_handover(data: Path, user: str, handover: Handover) -> None:
     """Durably replace the state. Raise ``OSError`` on failure."""
-    write_file(handover_path(data), json.dumps(asdict(handover)) + "\n", user)
+    write_record(handover_path(data), asdict(handover), user)
 
 
 def remove_handover(data: Path) -> None:
-    handover_path(data).unlink(missing_ok=True)
+    records.remove(handover_path(data))

@@ -18,8 +18,7 @@ from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.data_directories import ensure_private_dir
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import dataclass_json
-from hasys.util.files import replace_file, sync_directory
+from hasys.util import dataclass_json, records
 
 
 class RestorePhase(StrEnum):
@@ -99,10 +98,8 @@ class StagingArea:
     def read_journal(self) -> RestoreJournal | None:
         """Return the journal, or None if no restore is committed. Raise ``PermanentError`` if it is damaged."""
         try:
-            journal: RestoreJournal = dataclass_json.decode(RestoreJournal, self._journal_file.read_bytes())
-        except (FileNotFoundError, NotADirectoryError):
-            return None
-        except dataclass_json.DecodeError as e:
+            journal = records.read(self._journal_file, dataclass_json.parser(RestoreJournal), records.IfRemoved.REFUSE)
+        except records.Damaged as e:
             raise PermanentError(
                 msg(
                     "postgresql_restore.journal_damaged",
@@ -111,16 +108,16 @@ class StagingArea:
                     error=e,
                 )
             ) from None
-        self._check_link()
+        if journal is not None:
+            self._check_link()
         return journal
 
     def write_journal(self, journal: RestoreJournal | None) -> None:
         """Durably replace or remove the journal."""
         if journal is not None:
-            replace_file(self._journal_file, dataclass_json.encode(journal))
-        elif self._journal_file.exists():
-            self._journal_file.unlink()
-            sync_directory(self.root)
+            records.write(self._journal_file, dataclass_json.encode(journal))
+        else:
+            records.remove(self._journal_file)
 
     def remove(self) -> None:
         """Delete everything that was staged. A link or a mount point that an administrator created stays."""

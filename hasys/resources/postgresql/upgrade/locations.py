@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import records
 from hasys.util.files import nearest_existing
 
-STATE_SUFFIXES = ("hasys", "hasys-config", "settings", "unlogged")
+_STATE_SUFFIXES = ("hasys", "hasys-config", "settings", "unlogged")
 """The suffixes of the files in which hasys keeps the state of an instance, beside its data directory."""
 
 
@@ -71,6 +72,12 @@ def tablespace_links(data: Path) -> dict[str, Path]:
     """Return the location of each tablespace by its OID, as the user wrote it."""
     links = (link for link in sorted(data.glob("pg_tblspc/*")) if link.is_symlink())
     return {link.name: link.parent / link.readlink() for link in links}
+
+
+def state_files(data: Path) -> dict[str, Path]:
+    """Return the files with the state of an instance, in the order in which they are removed."""
+    files = {suffix: beside(data, suffix) for suffix in _STATE_SUFFIXES}
+    return {"hasys.copy": records.copy_path(files["hasys"]), **files}
 
 
 def beside(directory: Path, suffix: str) -> Path:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -12,7 +13,7 @@ from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.upgrade.locations import Locations, beside
-from hasys.util.files import replace_file, sync_directory
+from hasys.util import records
 
 
 class Stage(StrEnum):
@@ -49,21 +50,12 @@ def read(cluster: PostgresCluster) -> UpgradeMarker | None:
     """Return the marker of an instance, or None if it has none. Raise ``PermanentError`` if it cannot be trusted."""
     file = path_of(cluster)
     try:
-        if file.lstat().st_uid != 0:  # The agent deletes directories that the marker names.
-            raise ValueError("not owned by root")
-        stored = json.loads(file.read_bytes())
-        new = stored["new"]
-        wal = Path(new["wal"]) if new["wal"] else None
-        return UpgradeMarker(
-            Stage(stored["stage"]),
-            Locations(str(new["name"]), int(new["version"]), Path(new["data"]), Path(new["config_dir"]), wal),
-            bool(stored["linked"]),
-            int(stored["generation"]),
-            tuple(map(Path, stored["tablespaces"])),
-        )
-    except FileNotFoundError:
-        return None
-    except (OSError, ValueError, KeyError, TypeError) as e:
+        for each in (file, records.copy_path(file)):
+            with suppress(FileNotFoundError):
+                if each.lstat().st_uid != 0:  # The agent deletes directories that the marker names.
+                    raise ValueError(f"{each.name} is not owned by root")
+        return records.read(file, _parse, records.IfRemoved.REFUSE)
+    except (OSError, ValueError) as e:
         raise PermanentError(
             msg(
                 "major_upgrade.marker_unreadable",
@@ -75,11 +67,23 @@ def read(cluster: PostgresCluster) -> UpgradeMarker | None:
         ) from None
 
 
+def _parse(content: bytes) -> UpgradeMarker:
+    stored = json.loads(content)
+    new = stored["new"]
+    wal = Path(new["wal"]) if new["wal"] else None
+    return UpgradeMarker(
+        Stage(stored["stage"]),
+        Locations(str(new["name"]), int(new["version"]), Path(new["data"]), Path(new["config_dir"]), wal),
+        bool(stored["linked"]),
+        int(stored["generation"]),
+        tuple(map(Path, stored["tablespaces"])),
+    )
+
+
 def write(cluster: PostgresCluster, marker: UpgradeMarker) -> None:
     """Durably replace the marker of an instance."""
-    replace_file(path_of(cluster), json.dumps(asdict(marker), default=str).encode() + b"\n", 0o644)
+    records.write(path_of(cluster), json.dumps(asdict(marker), default=str).encode() + b"\n", 0o644)
 
 
 def remove(cluster: PostgresCluster) -> None:
-    path_of(cluster).unlink(missing_ok=True)
-    sync_directory(path_of(cluster).parent)
+    records.remove(path_of(cluster))

@@ -114,7 +114,7 @@ def remove_files(instance: Locations, tablespaces: Iterable[Path]) -> None:
     for tablespace in tablespaces:
         for directory in version_directories(tablespace, instance.version):
             tools.remove_tree(directory)
-    for directory in (*instance.directories, *(locations.beside(instance.data, s) for s in locations.STATE_SUFFIXES)):
+    for directory in (*instance.directories, *locations.state_files(instance.data).values()):
         tools.remove_tree(directory)
     if instance.config_dir != instance.data:
         with suppress(OSError):  # Debian's tools list a version as long as its directory exists.

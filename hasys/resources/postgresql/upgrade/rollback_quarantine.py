@@ -66,7 +66,7 @@ def _sources(state: UpgradeMarker) -> dict[str, Path]:
         for oid, tablespace in tablespaces.items()
         for directory in version_directories(tablespace, new.version)
     }
-    sources |= {name: locations.beside(new.data, name) for name in (*locations.STATE_SUFFIXES, "hasys-logs")}
+    sources |= locations.state_files(new.data) | {"hasys-logs": locations.beside(new.data, "hasys-logs")}
     if new.wal is not None:
         sources["wal"] = new.wal
     if new.config_dir != new.data:

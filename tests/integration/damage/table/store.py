@@ -6,10 +6,18 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
+from hasys.config import Member
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
-from hasys.store.raft.journal import JOURNAL_FILE, SNAPSHOT_FILE, Journal, open_journal
-from tests.support.damage import Damage, Outcome, Specimen, StoredFile
+from hasys.store.log.membership import Membership
+from hasys.store.log.shutdown_reasons import NodeReplaced
+from hasys.store.main import report_failure
+from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, open_journal
+from hasys.store.sites import generations
+from hasys.util import records
+from hasys.v1 import histories_pb2 as pb
+from tests.integration.damage.places import node_config
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, record_files
 
 
 def _flush(journal: Journal) -> None:
@@ -49,8 +57,53 @@ def _prepare_log(name: str, root: Path) -> Specimen:
     return Specimen(root / name, older, read)
 
 
-_LOG_WRITERS = ("store/log/file_operations.py:create",)
+def _schedule(root: Path, version: int) -> None:
+    with closing(LogDirectory(root / "data")) as directory:
+        generations.write_transition(directory, pb.Todo(name=f"old-{version}", join=_members(version).encode()))
+
+
+def _members(count: int) -> Membership:
+    return Membership(tuple(Member(f"n{n}", "Voter", (f"192.0.2.{n}",), 1, 2, 3) for n in range(1, count + 1)))
+
+
+def _yield(root: Path, version: int) -> None:
+    _schedule(root, version)
+    _start(root)
+
+
+def _start(root: Path) -> object:
+    with closing(LogDirectory(root / "data")) as directory:
+        return generations.run_pending_transition(directory).members
+
+
+def _read_transition(root: Path) -> object:
+    with closing(LogDirectory(root / "data")) as directory:
+        return generations._read_transition(directory)
+
+
+_LOG_WRITERS = ("store/log/file_operations.py:create", "store/raft/journal.py:__call__")
+_OUTCOMES = {
+    JOURNAL_FILE: Outcome.REPAIRED,
+    SNAPSHOT_FILE: Outcome.REPAIRED,
+    MARKERS_FILE: Outcome.REPAIRED | Outcome.UNAFFECTED,  # It is mostly padding, and has two slots for each journal.
+}
 FILES = [
-    StoredFile(f"data/{name}", _LOG_WRITERS, partial(_prepare_log, name), dict.fromkeys(Damage, Outcome.REPAIRED))
-    for name in (JOURNAL_FILE, SNAPSHOT_FILE)
+    *(
+        StoredFile(f"data/{name}", _LOG_WRITERS, partial(_prepare_log, name), dict.fromkeys(Damage, outcome))
+        for name, outcome in _OUTCOMES.items()
+    ),
+    *record_files(
+        "data/history.todo",
+        ("store/sites/generations.py:write_transition",),
+        _schedule,
+        _read_transition,
+        Outcome.DROPPED,
+    ),
+    *record_files("data/history.joins", ("store/sites/generations.py:run_pending_transition",), _yield, _start),
+    *record_files(
+        "data/replaced",
+        ("store/main.py:report_failure", "guard/key_generation_watcher.py:_apply"),
+        lambda root, _: report_failure(node_config(root), [NodeReplaced("replaced")]),
+        lambda root: records.is_marked(node_config(root).replaced_marker),
+    ),
 ]

@@ -16,6 +16,7 @@ import yaml.scanner
 
 import hasys.guard.core
 import hasys.lease.holder
+from hasys.util import records
 from tests.proofs import proves
 from tests.support.lab.guard_rig import ENTRIES, KILL, NODE4, TTL, VIP4, VIP6, GuardRig, GuardSession, pinging, until
 from tests.support.messages import has_message, starts_with_message
@@ -212,7 +213,8 @@ def test_corrupt_state_file_fences_all_resources_of_node(rig: GuardRig) -> None:
     rig.signal(KILL)
     assert rig.guard is not None
     rig.guard.wait()
-    (rig.tmp / "run" / "plan.json").write_text('{"plans": [')
+    for file in (rig.tmp / "run" / "plan.json", records.copy_path(rig.tmp / "run" / "plan.json")):
+        file.write_text('{"plans": [')
     rig.start_guard()
     assert rig.processes[0].wait(1) == -KILL
     assert VIP4 not in eth0_addresses(rig)

@@ -1,0 +1,41 @@
+"""Turn the notices of damaged files on this node into events."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+import anyio
+from anyio import to_thread
+
+from hasys.api.client.damage_reporter import DamageReporter
+from hasys.config import NodeConfig
+from hasys.model.errors import HasysError
+from hasys.reconciler.cluster.store_client import AgentReport
+from hasys.util import damage_notices
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 5.0
+"""The interval between searches for notices. The agent polls because other processes and commands also leave them."""
+
+
+class DamageWatcher:
+    """Searches the directories in which other processes keep records, and those in which the agent has found damage."""
+
+    def __init__(self, config: NodeConfig, report: Callable[[AgentReport], Awaitable[object]]) -> None:
+        member, cluster = config.path.parent, config.path.parent.parent
+        self._directories = {config.data_dir, config.quarantine_index_dir, config.data_dir / "preparation"}
+        self._directories |= {config.run_dir, member, member / "unprotect", cluster, cluster / "client"}
+        in_thread = partial(to_thread.run_sync, abandon_on_cancel=True)
+        self._reporter = DamageReporter(config.name, lambda event: report(AgentReport(events=(event,))), in_thread)
+
+    async def run(self) -> None:
+        """Report notices until cancelled."""
+        while True:
+            await anyio.sleep(POLL_SECONDS)
+            try:
+                await self._reporter.report_notices(self._directories | damage_notices.own_directories)
+            except (HasysError, OSError) as error:
+                log.debug("cannot report damaged files yet: %s", error)

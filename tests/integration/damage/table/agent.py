@@ -1,0 +1,181 @@
+"""The files of the agent and of its drivers."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+import anyio
+
+from hasys.comparison.group_records import GroupRecords
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.two_node_replica_record import LocalRecord
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.groups.local_stops import LocalStops
+from hasys.reconciler.replicas.postgresql import two_node_record_file
+from hasys.resources.ocf.leftovers import Leftovers
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.control_data import ReplicaMarkerKind
+from hasys.resources.postgresql.handover.state import Handover, read_handover, write_handover
+from hasys.resources.postgresql.restore.staging_area import (
+    RecoveryResult,
+    RecoveryTarget,
+    RestoreJournal,
+    RestorePhase,
+    StagingArea,
+)
+from hasys.resources.postgresql.upgrade import marker as upgrade_marker
+from hasys.resources.postgresql.upgrade.locations import Locations
+from hasys.restore.records import Copy, read_record, write_record
+from hasys.util import records
+from hasys.util.quarantine import Origin, Quarantine, QuarantineEntry
+from hasys.v1 import api_pb2
+from tests.integration.damage.places import postgres_cluster
+from tests.support.damage import Outcome, StoredFile, record_files
+
+_REPLICA_RECORD = "data/replica-record.web.db.1.json"
+
+
+def _write_cache(root: Path, count: int) -> None:
+    listing = api_pb2.ListResponse()
+    for number in range(3 * count):
+        listing.objects.add().group.metadata.name = f"group{number}"
+    persistent_object_cache._write_file(root / "data/last-known", listing.SerializeToString())
+
+
+def _write_replica_record(root: Path, version: int) -> None:
+    record = ReplicaRecord("7", "n1", 5, line=version, number=version, generation=version, owner="n1")
+    two_node_record_file.write(root / _REPLICA_RECORD, LocalRecord(record, is_pending=version == 2))
+
+
+def _local_stops(root: Path) -> tuple[LocalStops, set[str]]:
+    context: Any = SimpleNamespace(local_stops=set())
+    return LocalStops(root / "data/stopped", context, context, lambda: None), context.local_stops
+
+
+async def _stop_group(root: Path) -> None:
+    await _local_stops(root)[0].add("web")
+
+
+async def _load_stops(root: Path) -> set[str]:
+    return _local_stops(root)[1]
+
+
+def _write_quarantine_entry(root: Path, version: int) -> None:
+    index = Quarantine(root / "data/quarantine")
+    entry = QuarantineEntry("e1", 1.0, Origin("PostgreSQL", "web", "db", "/srv/db", "diverged"), root / "kept", False)
+    index.mark_reported(index._write_record(replace(entry, complete=version == 2)))
+
+
+def _write_comparison(root: Path, version: int) -> None:
+    groups = GroupRecords(root / "data/comparison.json")
+    groups.get("1").epoch = version
+    groups.save(["1"])
+
+
+def _leftovers(root: Path) -> list[bool]:
+    runtime: Any = SimpleNamespace(boot_id="this boot")
+    leftovers = Leftovers(root / "data", runtime)
+    return [leftovers.take("web", name) for name in ("r1", "r2")]
+
+
+def _write_restore_journal(root: Path, epoch: int) -> None:
+    journal = RestoreJournal(RestorePhase.INSTALLING, RecoveryTarget(), RecoveryResult("7", "full", 1, "0/1"), epoch)
+    StagingArea(postgres_cluster(root), "restore").write_journal(journal)
+
+
+def _write_upgrade_marker(root: Path, generation: int) -> None:
+    new = Locations("16/main", 16, root / "new", root / "new")
+    marker = upgrade_marker.UpgradeMarker(upgrade_marker.Stage.RETIRED, new, generation=generation)
+    upgrade_marker.write(postgres_cluster(root), marker)
+
+
+def _read_upgrade_marker(root: Path) -> object:
+    with patch.object(Path, "lstat", lambda path: SimpleNamespace(st_uid=0)):  # The test need not run as root.
+        return upgrade_marker.read(postgres_cluster(root))
+
+
+def _replica_marker_files(kind: ReplicaMarkerKind, removal: Outcome) -> list[StoredFile]:
+    files = record_files(
+        "postgresql/main.hasys",
+        ("resources/postgresql/control_data.py:write_marker",),
+        lambda root, timeline: control_data.set_marker(postgres_cluster(root), kind, timeline),
+        lambda root: control_data.read_marker(postgres_cluster(root)),
+        removal,
+    )
+    return [replace(file, name=f"{file.name} ({kind})") for file in files]
+
+
+FILES = [
+    *record_files(
+        "data/last-known",
+        ("reconciler/cluster/persistent_object_cache.py:_write_file",),
+        _write_cache,
+        lambda root: persistent_object_cache.read(root / "data/last-known"),
+    ),
+    *record_files(
+        _REPLICA_RECORD,
+        ("reconciler/replicas/postgresql/two_node_record_file.py:write",),
+        _write_replica_record,
+        lambda root: two_node_record_file.read(root / _REPLICA_RECORD, is_writer=True),
+    ),
+    *record_files(
+        "data/stopped/web",
+        ("reconciler/groups/local_stops.py:add",),
+        lambda root, _: anyio.run(_stop_group, root),
+        lambda root: anyio.run(_load_stops, root),
+        Outcome.DROPPED,
+    ),
+    *record_files(
+        "data/quarantine/e1.json",
+        ("util/quarantine.py:_write_record",),
+        _write_quarantine_entry,
+        lambda root: Quarantine(root / "data/quarantine").entries(),
+    ),
+    *record_files(
+        "data/comparison.json",
+        ("comparison/group_records.py:save",),
+        _write_comparison,
+        lambda root: GroupRecords(root / "data/comparison.json").get("1"),
+    ),
+    *record_files(
+        "data/ocf-started.json",
+        ("resources/ocf/leftovers.py:save",),
+        lambda root, n: records.write(root / "data/ocf-started.json", json.dumps({f"web/r{n}": "earlier"}).encode()),
+        _leftovers,
+    ),
+    *record_files(
+        "data/restores/staged.json",
+        ("restore/records.py:write_record",),
+        lambda root, version: write_record(str(root / "data/restores"), "staged", Copy((), notes=(str(version),))),
+        lambda root: read_record(str(root / "data/restores"), "staged", Copy),
+        Outcome.DROPPED,
+    ),
+    *_replica_marker_files(ReplicaMarkerKind.PRIMARY, Outcome.DROPPED),
+    *_replica_marker_files(ReplicaMarkerKind.REWINDING, Outcome.REFUSED),
+    *record_files(
+        "postgresql/main.handover",
+        ("resources/postgresql/handover/state.py:write_handover",),
+        lambda root, n: write_handover(postgres_cluster(root).data, postgres_cluster(root).user, Handover(n == 2)),
+        lambda root: read_handover(postgres_cluster(root).data),
+        Outcome.REFUSED,
+    ),
+    *record_files(
+        "postgresql/main.hasys-restore/journal.json",
+        ("resources/postgresql/restore/staging_area.py:write_journal",),
+        _write_restore_journal,
+        lambda root: StagingArea(postgres_cluster(root), "restore").read_journal(),
+        Outcome.REFUSED,
+    ),
+    *record_files(
+        "postgresql/main*upgrade",
+        ("resources/postgresql/upgrade/marker.py:write",),
+        _write_upgrade_marker,
+        _read_upgrade_marker,
+        Outcome.REFUSED,
+    ),
+]
