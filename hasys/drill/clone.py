@@ -23,6 +23,7 @@ from contextlib import suppress
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import DRILL_CLONE, DRILL_WORKSPACE, METADATA_DIR
 from hasys.drill.disk_space import check_space_for_copy
+from hasys.linux.file_attributes import copy_attributes, read_xattrs
 from hasys.model.value_class import value_class
 
 CLONE_SUBDIR = DRILL_CLONE
@@ -274,9 +275,7 @@ def _copy_sparse(source_fd: int, target_fd: int) -> None:
 
 
 def _copy_attributes(source: str, target: str, info: os.stat_result) -> None:
-    """Copy the owner, mode, ACLs and times. The owner is set first, because changing it clears mode bits."""
-    os.chown(target, info.st_uid, info.st_gid, follow_symlinks=False)
-    shutil.copystat(source, target, follow_symlinks=False)
+    copy_attributes(info, read_xattrs(source, follow_symlinks=False), target, follow_symlinks=False)
 
 
 def _match_cow_flag(source_fd: int, target_fd: int) -> bool:

@@ -12,6 +12,7 @@ import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
+from hasys.linux import file_attributes
 from hasys.model.directory_exclusions import EXCLUDED, Exclusion, child_exclusion
 from hasys.util.altered_names import alter
 
@@ -152,22 +153,8 @@ def copy_attributes(source: int, target: int, replaced: int | None = None) -> bo
 
     ``replaced`` is the object whose place a new ``target`` will take.
     """
-    wanted, present, path = os.fstat(source), os.fstat(target), f"/proc/self/fd/{target}"
-    # A change of owner clears capabilities and setuid bits, and an ACL changes the mode. Hence this order.
-    if is_changed := (wanted.st_uid, wanted.st_gid) != (present.st_uid, present.st_gid):
-        os.chown(path, wanted.st_uid, wanted.st_gid)
-    wanted_xattrs, present_xattrs = _read_xattrs(source), _read_xattrs(target)
-    wanted_xattrs = _keep_originals(wanted_xattrs, present_xattrs if replaced is None else _read_xattrs(replaced))
-    for name in present_xattrs.keys() - wanted_xattrs.keys():
-        os.removexattr(path, name)
-    for name, value in wanted_xattrs.items() - present_xattrs.items():
-        os.setxattr(path, name, value)
-    is_changed |= wanted_xattrs != present_xattrs or wanted.st_mode != present.st_mode
-    if is_changed and not stat.S_ISLNK(wanted.st_mode):
-        os.chmod(path, stat.S_IMODE(wanted.st_mode))
-    if is_changed := is_changed or wanted.st_mtime_ns != present.st_mtime_ns:
-        os.utime(path, ns=(wanted.st_atime_ns, wanted.st_mtime_ns))
-    return is_changed
+    xattrs = _keep_originals(_read_xattrs(source), _read_xattrs(target if replaced is None else replaced))
+    return file_attributes.copy_attributes(os.fstat(source), xattrs, f"/proc/self/fd/{target}", ignored=_LOCAL_XATTRS)
 
 
 def _keep_originals(wanted: dict[str, bytes], present: dict[str, bytes]) -> dict[str, bytes]:
@@ -178,5 +165,4 @@ def _keep_originals(wanted: dict[str, bytes], present: dict[str, bytes]) -> dict
 
 
 def _read_xattrs(fd: int) -> dict[str, bytes]:
-    path = f"/proc/self/fd/{fd}"
-    return {name: os.getxattr(path, name) for name in os.listxattr(path) if not name.startswith(_LOCAL_XATTRS)}
+    return file_attributes.read_xattrs(f"/proc/self/fd/{fd}", ignored=_LOCAL_XATTRS)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import stat as modes
 from collections.abc import Callable
 from contextlib import suppress
 from struct import Struct
@@ -18,7 +17,7 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.protocol.sparse import PUNCH_HOLE, nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, RESYNC_PAGE_BYTES
 from hasys.directories.storage.selective_sync import write_back
-from hasys.linux import selinux
+from hasys.linux import file_attributes
 
 REFLINK_BYTES = 4 << 20
 """A reflink locks the original while it handles each extent, so a large file is shared in ranges."""
@@ -29,7 +28,6 @@ _COMPARED_BYTES = 128 << 10
 _MIN_PUNCH_BYTES = 64 << 10
 """Fewer zeros are written instead, because punching a hole may wait for the disk."""
 _FICLONERANGE, _CLONE_RANGE = 0x4020940D, Struct("=qQQQ")
-_PRIVATE_XATTR_PREFIX = "trusted.hasys."
 
 
 def supports_reflinks(empty_file: int) -> bool:
@@ -126,30 +124,4 @@ def _share(source: int, target: int, offset: int, length: int) -> bool:
 
 def copy_attributes(source: int | bytes, target: int | bytes) -> None:
     """Copy the owner, extended attributes, ACLs, mode and times. A path must be that of a descriptor in /proc."""
-    wanted, found = os.stat(source), os.stat(target)
-    is_changed = (wanted.st_uid, wanted.st_gid) != (found.st_uid, found.st_gid)
-    if is_changed:  # This comes first, because it removes capabilities and the setuid bit.
-        os.chown(target, wanted.st_uid, wanted.st_gid)
-    wanted_xattrs, found_xattrs = _read_xattrs(source), _read_xattrs(target)
-    for name in found_xattrs.keys() - wanted_xattrs.keys() - {selinux.XATTR}:
-        os.removexattr(target, name)
-    for name, value in wanted_xattrs.items() - found_xattrs.items():
-        os.setxattr(target, name, value)
-        is_changed = True
-    if (is_changed or wanted.st_mode != found.st_mode) and not modes.S_ISLNK(wanted.st_mode):
-        os.chmod(target, modes.S_IMODE(wanted.st_mode))
-    if wanted.st_mtime_ns != found.st_mtime_ns:
-        os.utime(target, ns=(wanted.st_atime_ns, wanted.st_mtime_ns))
-
-
-def _read_xattrs(target: int | bytes) -> dict[str, bytes]:
-    values = {}
-    for name in os.listxattr(target):
-        # XFS shows each ACL a second time, under a name of its own.
-        if not name.startswith((_PRIVATE_XATTR_PREFIX, "trusted.SGI_ACL_")):
-            try:
-                values[name] = os.getxattr(target, name)
-            except OSError as error:
-                if error.errno != errno.ENODATA:
-                    raise
-    return values
+    file_attributes.copy_attributes(os.stat(source), file_attributes.read_xattrs(source), target)

@@ -23,11 +23,12 @@ from hasys.directories.fuse.protocol import (
     SetattrFlag,
     to_nanoseconds,
 )
+from hasys.directories.protocol.acl_aliases import ALIAS_PREFIX
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, XattrChanged
 from hasys.directories.protocol.storage_interfaces import Touched, TouchedRange
 from hasys.directories.storage.file_access_by_id import as_path
 
-_PRIVATE_XATTR_PREFIX = b"trusted.hasys."
+_HIDDEN_XATTRS = (b"trusted.hasys.", ALIAS_PREFIX)
 _ACCESS_ACL_XATTR = b"system.posix_acl_access"
 _CAPABILITY_XATTR = b"security.capability"
 
@@ -101,7 +102,7 @@ class AttributeHandlers:
         size, _ = GETXATTR.unpack_from(body)
         name = bytes(body[GETXATTR.size : -1])
         node, bit = self._context.node(node_id), ABSENT_XATTR_BITS.get(name, 0)
-        if node.absent_xattrs & bit or name.startswith(_PRIVATE_XATTR_PREFIX):
+        if node.absent_xattrs & bit or name.startswith(_HIDDEN_XATTRS):
             self._context.connection.refuse(unique, errno.ENODATA)
             return
         try:
@@ -117,7 +118,7 @@ class AttributeHandlers:
         size, _ = GETXATTR.unpack_from(body)
         names = map(os.fsencode, os.listxattr(self._tree.fd_or_path(self._context.node(node_id))))
         self._reply_value_or_length(
-            unique, size, b"".join(name + b"\0" for name in names if not name.startswith(_PRIVATE_XATTR_PREFIX))
+            unique, size, b"".join(name + b"\0" for name in names if not name.startswith(_HIDDEN_XATTRS))
         )
 
     def _reply_value_or_length(self, unique: int, size: int, value: bytes) -> None:
@@ -157,7 +158,7 @@ class AttributeHandlers:
     def _change_xattr(
         self, unique: int, node_id: int, name: bytes, value: bytes | None, flags: int, clear_setgid: bool
     ) -> None:
-        if name.startswith(_PRIVATE_XATTR_PREFIX):  # restored from a backup of another replica; meaningless here
+        if name.startswith(_HIDDEN_XATTRS):  # restored from a backup of another replica; meaningless here
             if value is None:
                 raise OSError(errno.ENODATA, "hidden")
             self._context.connection.reply(unique)

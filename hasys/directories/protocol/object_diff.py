@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from stat import S_ISDIR, S_ISREG
 
+from hasys.directories.protocol.acl_aliases import without_aliases
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, Created, ObjectId, XattrChanged
 from hasys.directories.protocol.storage_interfaces import ObjectState
 
@@ -69,7 +70,7 @@ def creation_change(parent: ObjectId, name: bytes, state: ObjectState) -> Create
 
 def corrective_changes(current: ObjectState, wanted: ObjectState) -> Iterator[Change]:
     """Yield the changes that turn the state ``current`` into ``wanted``."""
-    current_xattrs, wanted_xattrs = dict(current.xattrs), dict(wanted.xattrs)
+    current_xattrs, wanted_xattrs = dict(without_aliases(current.xattrs)), dict(without_aliases(wanted.xattrs))
     for name in current_xattrs.keys() - wanted_xattrs.keys():
         yield XattrChanged(current.id, name, None)
     for name, value in wanted_xattrs.items():

@@ -27,6 +27,7 @@ from itertools import islice
 from stat import S_ISDIR, S_ISREG
 
 from hasys.directories.protocol import object_diff
+from hasys.directories.protocol.acl_aliases import with_aliases, without_aliases
 from hasys.directories.protocol.changes import (
     ROOT,
     STAGING,
@@ -49,7 +50,9 @@ from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
 from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import (
     BLOCK_BYTES,
+    SMALL_FILE_BYTES,
     ApplyError,
+    DigestDepth,
     DirEntry,
     ObjectMissingError,
     ObjectState,
@@ -371,7 +374,7 @@ class ResyncReceiver:
                 (name, digest) for name, child, digest in message.entries if name in local and local[name].id == child
             ]
             missing = names.keys() - {name for name, _ in matching}
-            different = [name for name, digest in matching if local[name].digest != digest]
+            different = [name for name, digest in matching if not self._has_digest(message, local[name], digest)]
             return ListingReply(id, tuple(missing), (*different, *(local.keys() - names.keys())))
         for entry in [entry for entry in local.values() if names.get(entry.name) != entry.id]:
             self._move_to_staging(id, entry.name, entry.id, preserve=entry.name in foreign)
@@ -390,6 +393,20 @@ class ResyncReceiver:
             name for name, _, digest in message.entries if name in local and local[name].digest != (digest or None)
         ]
         return ListingReply(id, tuple(names.keys() - local.keys()), tuple(different))
+
+    def _has_digest(self, listing: Listing, entry: DirEntry, digest: bytes) -> bool:
+        """Return whether an object has this digest, or would have it on the primary's type of file system."""
+        if entry.digest == digest:
+            return True
+        self._objects.locate(entry.id, listing.directory, entry.name)
+        try:
+            state = self._objects.get_state(entry.id)
+            has_data = listing.depth == DigestDepth.DATA and 0 < entry.size <= SMALL_FILE_BYTES
+            data = self._objects.read(entry.id, 0, entry.size) if has_data else b""
+        finally:
+            self._objects.forget(entry.id)
+        forms = {with_aliases(state.xattrs), without_aliases(state.xattrs)} - {state.xattrs}
+        return any(object_diff.digest(replace(state, xattrs=xattrs), data) == digest for xattrs in forms)
 
     def _externally_created_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
         """Return the names of objects that were created outside replication.
@@ -521,7 +538,8 @@ class ResyncReceiver:
             )  # no need to read it
             or self._objects.read(wanted.id, 0, len(data) + 1) != data
         )
-        loses_xattrs = protected and S_ISREG(current.mode) and not set(current.xattrs) <= set(wanted.xattrs)
+        lost_xattrs = set(without_aliases(current.xattrs)) - set(wanted.xattrs)
+        loses_xattrs = protected and S_ISREG(current.mode) and bool(lost_xattrs)
         if (
             data_differs
             or loses_xattrs

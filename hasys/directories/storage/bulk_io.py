@@ -18,6 +18,7 @@ from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.syscalls import clamp_time
 from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, RESERVED_NAMES, SYMLINK, Node, Tree
+from hasys.directories.protocol.acl_aliases import ALIAS_PREFIX, with_aliases
 from hasys.directories.protocol.changes import Attributes, ObjectId
 from hasys.directories.protocol.object_diff import digest_from_tuple
 from hasys.directories.protocol.object_ids import preexisting_id
@@ -183,15 +184,9 @@ class BulkIO:
                 end = offset + len(run)
             if end < len(data):
                 os.ftruncate(fd, len(data))
-            if (stat.st_uid, stat.st_gid) != (attributes.uid, attributes.gid):
-                os.fchown(fd, attributes.uid or 0, attributes.gid or 0)
-            for xattr, _ in read_xattrs(fd):  # inherited from the directory
-                os.removexattr(fd, xattr)
-            for xattr, value in state.xattrs:
-                fs_syscalls.set_xattr(fd, xattr, value)
-            if stat.st_mode != state.mode or state.xattrs:
-                os.fchmod(fd, modes.S_IMODE(state.mode))
-            os.utime(fd, ns=(attributes.mtime or 0, attributes.mtime or 0))
+            fs_syscalls.set_initial_attributes(
+                fd, attributes.uid or 0, attributes.gid or 0, state.mode, state.xattrs, attributes.mtime or 0
+            )
         except OSError:
             os.unlink(name, dir_fd=directory)
             raise
@@ -292,9 +287,11 @@ def read_xattrs(target: int | bytes) -> Xattrs:
     names = os.listxattr(target)
     if not names or names == [ID_XATTR]:
         return ()
-    return tuple(
+    xattrs = tuple(
         (os.fsencode(name), os.getxattr(target, name)) for name in sorted(names) if not name.startswith(PRIVATE_XATTRS)
     )
+    # An earlier release has stored the aliases of XFS on other file systems too, where they become outdated.
+    return with_aliases(xattrs) if any(name.startswith(ALIAS_PREFIX) for name, _ in xattrs) else xattrs
 
 
 def _open_noatime(directory: int, name: bytes) -> int:

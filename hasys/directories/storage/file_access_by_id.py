@@ -24,6 +24,7 @@ from hasys.directories.fs.deleted_files import with_reclaimed_space
 from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, SYMLINK, Node, Tree
 from hasys.directories.fuse.thread_pool import Threads
 from hasys.directories.protocol import object_diff
+from hasys.directories.protocol.acl_aliases import ALIAS_PREFIX
 from hasys.directories.protocol.changes import (
     STAGING,
     Allocated,
@@ -54,6 +55,7 @@ from hasys.directories.storage.excluded_files import ExcludedFileBackup, contain
 from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
 from hasys.linux import selinux
+from hasys.linux.file_attributes import set_attributes
 from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import EXCLUDED, child_exclusion
 
@@ -317,20 +319,12 @@ class DiskStore:
         directory = self.tree.open(parent)
         create(directory, name, change.mode, change.device, change.target)
         try:
-            node, stat = self.tree.lookup(parent, name)
-            target = self.tree.fd_or_path(node)
-            if (stat.st_uid, stat.st_gid) != (change.uid, change.gid):
-                os.chown(
-                    target, change.uid, change.gid
-                )  # before the extended attributes, because it removes capabilities
-            if node.kind != SYMLINK and change.xattrs:
-                for xattr, value in change.xattrs:
-                    fs_syscalls.set_xattr(target, xattr, value)
-            if node.kind != SYMLINK:
-                os.chmod(target, modes.S_IMODE(change.mode))
+            node, _ = self.tree.lookup(parent, name)
+            fs_syscalls.set_initial_attributes(
+                self.tree.fd_or_path(node), change.uid, change.gid, change.mode, change.xattrs, change.mtime
+            )
             id_value = self.tree.id_xattr_value(node, change.id)
             os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), ID_XATTR, id_value, follow_symlinks=False)
-            fs_syscalls.set_times(as_path(target), change.mtime, change.mtime)
         except OSError:
             undo_create(self.tree, parent, name)
             raise
@@ -384,13 +378,7 @@ class DiskStore:
     def _set_attributes(self, change: AttributesChanged) -> None:
         node, wanted = self._require_node(change.id), change.attributes
         target = self.tree.fd_or_path(node)
-        if wanted.uid is not None or wanted.gid is not None:
-            # The primary sends the owner with every change of attributes, and any chown removes file capabilities.
-            stat = os.stat(target)
-            if wanted.uid not in (None, stat.st_uid) or wanted.gid not in (None, stat.st_gid):
-                os.chown(target, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
-        if wanted.mode is not None and node.kind != SYMLINK:
-            os.chmod(target, wanted.mode)
+        set_attributes(target, uid=wanted.uid, gid=wanted.gid, mode=wanted.mode)
         if wanted.size is not None:
             os.truncate(target, wanted.size)
             self._writeback.record_write(node)
@@ -400,7 +388,8 @@ class DiskStore:
                 self._writeback.record_explicit_mtime(node, wanted.mtime)
 
     def _set_xattr(self, change: XattrChanged) -> None:
-        if change.name == selinux.XATTR.encode():  # Labels follow the policy of each node.
+        # Labels follow the policy of each node, and an alias follows its ACL.
+        if change.name == selinux.XATTR.encode() or change.name.startswith(ALIAS_PREFIX):
             return
         target = self.tree.fd_or_path(self._require_node(change.id))
         if change.value is not None:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import grp
 import os
+import pwd
 import shutil
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from hasys.linux import selinux
+from hasys.linux import file_attributes, selinux
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
@@ -136,15 +138,13 @@ def _adjust(place: Path, entry: Entry) -> None:
 def _set_permissions(descriptor: int, entry: Entry) -> None:
     handle = f"/proc/self/fd/{descriptor}"
     try:
-        shutil.chown(handle, *(int(name) if name.isdecimal() else name for name in (entry.user, entry.group)))
-    except LookupError as error:
-        raise Refused(f"{entry.path}: {error}") from None
-    if entry.type != LINK:
-        for name in read_xattrs(handle).keys() - entry.xattrs.keys():
-            os.removexattr(handle, name)
-        os.chmod(handle, entry.mode)
-        for name, value in entry.xattrs.items():
-            os.setxattr(handle, name, bytes.fromhex(value))
+        uid = int(entry.user) if entry.user.isdecimal() else pwd.getpwnam(entry.user).pw_uid
+        gid = int(entry.group) if entry.group.isdecimal() else grp.getgrnam(entry.group).gr_gid
+    except KeyError as error:
+        raise Refused(f"{entry.path}: {error.args[0]}") from None
+    xattrs = None if entry.type == LINK else {name: bytes.fromhex(value) for name, value in entry.xattrs.items()}
+    local = tuple(file_attributes.read_xattrs(handle).keys() - read_xattrs(handle).keys())
+    file_attributes.set_attributes(handle, uid=uid, gid=gid, mode=entry.mode, xattrs=xattrs, ignored=local)
 
 
 def _finish(paths: Sequence[str]) -> None:

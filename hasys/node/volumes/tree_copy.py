@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.linux.file_attributes import copy_attributes, read_xattrs
 from hasys.util import commands
 from hasys.util.files import read_or_empty, replace_file
 
@@ -27,6 +28,8 @@ _ENTRY_BYTES = 512
 _RECORD = struct.Struct("<16sq")
 _COMPLETE = -1
 """The offset of a file whose data and attributes are both copied."""
+_PORTABLE_XATTRS = ("user.", "trusted.", "security.", "system.posix_acl_")
+"""Any other extended attribute is a setting of one type of file system."""
 
 
 class TreeCopy:
@@ -149,11 +152,9 @@ def _copy_chunk(source: Path, target: Path, offset: int, size: int) -> int:
 
 
 def _copy_attributes(source: Path, target: Path, status: os.stat_result) -> None:
-    os.lchown(target, status.st_uid, status.st_gid)  # First, because it clears the set-ID bits and the capabilities.
-    for name in os.listxattr(target, follow_symlinks=False):  # Inherited ACLs, or those of an earlier attempt.
-        if not name.startswith("security."):
-            os.removexattr(target, name, follow_symlinks=False)
-    shutil.copystat(source, target, follow_symlinks=False)
+    xattrs = read_xattrs(source, follow_symlinks=False)
+    portable = {name: value for name, value in xattrs.items() if name.startswith(_PORTABLE_XATTRS)}
+    copy_attributes(status, portable, target, follow_symlinks=False)
 
 
 def _identify(source: Path, status: os.stat_result) -> bytes:
