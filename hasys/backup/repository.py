@@ -24,6 +24,7 @@ from hasys.backup.jobs import ResticJob, SurveyJob, View
 from hasys.backup.reserve import RESERVE_BYTES, Reserve
 from hasys.config import NodeConfig
 from hasys.linux import procfs
+from hasys.linux.file_attributes import remove_acls
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import NotFound
 from hasys.model.snapshots import METADATA_PATH, Entry, Snapshot, select_snapshot, unknown_snapshot
@@ -101,7 +102,9 @@ class Repository:
 
         The target must be new or empty and closed to other users, because restic follows symbolic links in it.
         """
-        result = await self._run(*_restore_arguments(snapshot, str(Path.cwd() / target), include))
+        arguments = await _restore_arguments(snapshot, str(Path.cwd() / target), include)
+        await to_thread.run_sync(_prepare_target, target, abandon_on_cancel=True)
+        result = await self._run(*arguments)
         self._check(result, snapshot)
         for path in include:
             if not await to_thread.run_sync(os.path.lexists, f"{target}/{path}", abandon_on_cancel=True):
@@ -124,7 +127,7 @@ class Repository:
                     raise _missing_file(snapshot, path)
         if targets:
             view = View({path: str(Path.cwd() / target) for path, target in targets.items()}, tuple(uncover), True)
-            arguments = _restore_arguments(snapshot, jobs.TARGET_PATH, include or targets)
+            arguments = await _restore_arguments(snapshot, jobs.TARGET_PATH, include or targets)
             self._check(await self._run(*arguments, view=view, expected_files=counts), snapshot)
 
     # ------------------------------------------------------------ writing
@@ -317,9 +320,24 @@ def _check_id(snapshot: str) -> str:
     return snapshot
 
 
-def _restore_arguments(snapshot: str, target: str, include: Iterable[str]) -> list[str]:
+async def _restore_arguments(snapshot: str, target: str, include: Iterable[str]) -> list[str]:
     patterns = [re.sub(r"[\\*?\[]", r"\\\g<0>", path) for path in include]
-    return ["restore", "--no-lock", f"--target={target}", *(f"--include={p}" for p in patterns), _check_id(snapshot)]
+    options = [*(f"--include={p}" for p in patterns), *["--sparse"] * await can_restore_holes()]
+    return ["restore", "--no-lock", f"--target={target}", *options, _check_id(snapshot)]
+
+
+async def can_restore_holes() -> bool:
+    """Return whether the installed restic has the option ``--sparse``, which came with version 0.15."""
+    with suppress(CommandError):  # The restore itself reports a restic that cannot run.
+        result = await async_commands.run(("restic", "restore", "--help"), timeout=QUERY_STALL_SECONDS)
+        return "--sparse" in result.stdout
+    return False
+
+
+def _prepare_target(target: Path | str) -> None:
+    with suppress(OSError):  # restic reports a target that it cannot use.
+        os.makedirs(target, 0o700, exist_ok=True)
+        remove_acls(target)
 
 
 def _parse_lines(output: bytes) -> list[Any]:

@@ -19,6 +19,7 @@ from hasys.backup.errors import DENIED_PATTERN, FULL_PATTERN
 from hasys.backup.jobs import ResticJob
 from hasys.drill import disk_space, namespaces
 from hasys.linux import procfs
+from hasys.linux.file_attributes import remove_acls
 from hasys.util.waiting import wait_until
 
 POLL_SECONDS, INTERRUPT_SECONDS = 0.25, 5.0
@@ -102,6 +103,8 @@ def _execute(job: ResticJob, cache: str) -> None:
 
         paths = (program, cache, job.environment["RESTIC_REPOSITORY"], job.environment["RESTIC_PASSWORD_FILE"])
         enter_view(job.view, filter(os.path.isabs, paths))
+        for path in job.view.trees if job.view.is_target else ():
+            remove_acls(jobs.TARGET_PATH + path)
     option = f"--cache-dir={cache}" if cache else "--no-cache"
     os.execve(program, [program, option, *arguments], job.environment)  # noqa: S606
 
