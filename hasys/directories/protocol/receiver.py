@@ -8,6 +8,7 @@ from contextlib import suppress
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import STAGING, AttributesChanged, Written
 from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, PeerConnection, Spool
+from hasys.directories.protocol.lost_setid_bits import LostBits
 from hasys.directories.protocol.messages import Alive, Located, ReplicaFailed, ToReceiver, VerificationState
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_journal import ResyncJournal
@@ -35,6 +36,7 @@ class Receiver:
         self.stop_reason = ""
         self.on_backup: Callable[[Sequence[str]], None] = lambda _directories: None
         """Called with the backup directories in which a resync has preserved files that only this replica had."""
+        self.lost_bits = LostBits()
         self.on_divergence: Callable[[str], None] = lambda _primary: None
         """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None

@@ -27,6 +27,7 @@ from hasys.directories.protocol.environment_interfaces import (
     PeerConnection,
 )
 from hasys.directories.protocol.failed_change_dirty_records import affected_records, extent_record
+from hasys.directories.protocol.lost_setid_bits import LostBits
 from hasys.directories.protocol.messages import (
     AbsentNames,
     Alive,
@@ -112,6 +113,7 @@ class SessionOwner(Protocol):
     start_truncation: Callable[[AttributesChanged, Callback], Callback | None]
     call_soon: Callable[[Callback], None]
     journal: ResyncJournal
+    lost_bits: LostBits
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
     on_verification_state: Callable[[VerificationState], None]
@@ -453,7 +455,8 @@ class ReceiverSession:
                 read_ahead.serve_request(self._objects, self._snapshots, message, on_done)
 
     def _on_put_object(self, number: int, message: PutObject) -> None:
-        put = partial((self._resync or self._get_or_create_resync_receiver()).apply_object_state_and_name, message)
+        receiver = self._resync or self._get_or_create_resync_receiver()
+        put = partial(receiver.apply_object_state_and_name, message, self._owner.lost_bits if self._resync else None)
         affected = IntentRecord(message.parent), IntentRecord(message.state.id, extent_count=ALL_EXTENTS)
         apply = partial(self._apply_or_report_failure, number, affected, put)
         if records := self._journal.records_before_put(message):

@@ -11,7 +11,8 @@ then superseded that version or never acknowledged it. Every other version is pr
   :mod:`hasys.directories.protocol.suspects`), and displaced directories, which may contain such files;
 * objects that this node created in write-back mode and that the primary may never have received;
 * objects without an ID, because replication did not create them;
-* objects that are or contain excluded files, because no other node has those.
+* objects that are or contain excluded files, because no other node has those;
+* files that would lose a setuid or setgid bit (see :mod:`hasys.directories.protocol.lost_setid_bits`).
 
 A preserved file is never written to. It is moved to the staging directory, and the primary sends its own version as a
 new file.
@@ -26,7 +27,7 @@ from hashlib import blake2b
 from itertools import islice
 from stat import S_ISDIR, S_ISREG
 
-from hasys.directories.protocol import object_diff
+from hasys.directories.protocol import lost_setid_bits, object_diff
 from hasys.directories.protocol.acl_aliases import with_aliases, without_aliases
 from hasys.directories.protocol.changes import (
     ROOT,
@@ -292,13 +293,17 @@ class ResyncReceiver:
         return entry is not None and S_ISDIR(entry.mode)
 
     def _record_original_path(self, staged_name: bytes, parent: ObjectId, name: bytes) -> None:
+        if path := self._path_of(parent, name):
+            self._original_paths[staged_name] = path
+
+    def _path_of(self, parent: ObjectId, name: bytes) -> bytes:
+        """Return the path of an entry, or empty bytes if it is staged or too deep."""
         names = [name]
         with suppress(ApplyError):
             while len(names) < MAX_RESTORED_DEPTH and (location := self._objects.location(parent)) is not None:
                 names.append(location.name)
                 parent = location.parent
-        if parent == ROOT:
-            self._original_paths[staged_name] = b"/".join(reversed(names))
+        return b"/".join(reversed(names)) if parent == ROOT else b""
 
     def _unused_staged_name(self, name: bytes, preserve: bool) -> bytes:
         while True:
@@ -308,10 +313,7 @@ class ResyncReceiver:
                 return staged_name
 
     def _back_up_by_copy(self, id: ObjectId, name: bytes) -> None:
-        """Back up a hard-linked file by copying it.
-
-        After a rename, its other names would still lead to the old file.
-        """
+        """Back up a file that stays in place. After a rename, its other names would still lead to the old file."""
         objects, state = self._objects, self._objects.get_state(id)
         staged_name = self._unused_staged_name(name, preserve=True)
         if (location := objects.location(id)) is not None:
@@ -495,12 +497,17 @@ class ResyncReceiver:
 
     # ---- objects ----
 
-    def apply_object_state_and_name(self, message: PutObject) -> None:
-        """Give an object the state and the name in the message. Raises :class:`ApplyError`."""
+    def apply_object_state_and_name(
+        self, message: PutObject, lost_bits: lost_setid_bits.LostBits | None = None
+    ) -> None:
+        """Give an object the state and the name in the message. Raises :class:`ApplyError`.
+
+        A resync passes ``lost_bits``. A batch does not, because it has only the objects that the primary has changed.
+        """
         parent, name, wanted, data = message.parent, message.name, message.state, message.data
         exists = wanted.id in self._staged or wanted.id in self._located
         if data is None or not message.may_create or exists or not self._create_small_file(parent, name, wanted, data):
-            self._reconcile_object(message)
+            self._reconcile_object(message, lost_bits)
         if message.stays_located:
             self._located.locate(wanted.id, parent, name)
         else:
@@ -513,7 +520,7 @@ class ResyncReceiver:
         self._record_name_on_primary(parent, name, wanted.id)
         return True
 
-    def _reconcile_object(self, message: PutObject) -> None:
+    def _reconcile_object(self, message: PutObject, lost_bits: lost_setid_bits.LostBits | None) -> None:
         """Find or create the object of the message, and correct its attributes and data."""
         parent, name, wanted, data = message.parent, message.name, message.state, message.data
         entry: DirEntry | None = self._objects.entry(parent, name)
@@ -551,6 +558,13 @@ class ResyncReceiver:
                 if data is None or not self._create_small_file(parent, name, wanted, data):
                     raise
                 return
+        if (
+            lost_bits is not None
+            and lost_setid_bits.may_be_lost(current, wanted, is_suspect=protected)
+            and wanted.id not in self._replaceable
+        ):
+            self._back_up_by_copy(wanted.id, name)
+            lost_bits.add(self._path_of(parent, name), current.mode)
         # truncate first, or the kernel would read the pages that are overwritten
         if data_differs and current.attributes.size:
             self._objects.apply(AttributesChanged(wanted.id, Attributes(size=0)))

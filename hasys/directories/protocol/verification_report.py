@@ -34,7 +34,7 @@ def describe_mismatches(verifier: Verifier, primary: str, node: str) -> str:
         "directory_replica.mismatched_files",
         " ({names}); either node may have the damaged version, so check both: that of {primary} stays in use, "
         "and that of {node} is quarantined",
-        names=", ".join(map(_format_path, sorted(verifier.paths))),
+        names=", ".join(map(format_path, sorted(verifier.paths))),
         primary=primary,
         node=node,
     )
@@ -48,11 +48,12 @@ def describe_read_error(primary: str, path: bytes, error: str) -> str:
     return msg(
         "directory_replica.unreadable",
         "the comparison cannot read {path} on {node}: {error}; check the disk of that node",
-        path=_format_path(path),
+        path=format_path(path),
         node=primary,
         error=error,
     )
 
 
-def _format_path(path: bytes) -> str:
+def format_path(path: bytes) -> str:
+    """Return the end of a path as one line of text."""
     return escape_to_one_line(path[-120:].decode(errors="replace"))

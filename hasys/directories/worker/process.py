@@ -500,9 +500,9 @@ class Worker:
         opened = self._opened
         paths = {item.name: item.path for item in opened.settings.directories} if opened is not None else {}
         resolved = [(paths.get(name, name), backup) for name, _, backup in (item.partition("/") for item in backups)]
-        self._agent.send(
-            control_protocol.Event("FilesSetAside", ", ".join(f"{path}/{backup}" for path, backup in resolved))
-        )
+        places = ", ".join(f"{path}/{backup}" for path, backup in resolved)
+        note = self._receiver.lost_bits.take_report() if self._receiver is not None else ""
+        self._agent.send(control_protocol.Event("FilesSetAside", concat(places, note) if note else places))
         self._index_quarantined_backups()
 
     def _on_excluded_files_backed_up(self, directory: str, backup: str) -> None:
