@@ -17,6 +17,7 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.fs.tree import DIRECTORY, ID_XATTR, METADATA_NAME, Node, Tree
 from hasys.directories.protocol.changes import STAGING
+from hasys.directories.storage import shared_inodes
 from hasys.directories.storage.writeback import Executor
 
 _TRASH_PREFIX = "gone"
@@ -78,8 +79,7 @@ class StagingDirectory:
                 is_large = len(original_paths) > _MAX_INLINE_PATHS
                 backups = restore_backup_layout(metadata_fd, name, {} if is_large else original_paths)
                 os.fsync(metadata_fd)  # the quarantine is about to refer to this name
-                if is_large:
-                    self._run_and_sync(partial(self._restore_layout, name, dict(original_paths)))
+                self._run_and_sync(partial(self._complete_backup, name, dict(original_paths) if is_large else {}))
         finally:
             os.close(metadata_fd)
         self._tree.unref(staging)
@@ -93,11 +93,13 @@ class StagingDirectory:
         self._empty_trash()
         return backups
 
-    def _restore_layout(self, backup_name: str, original_paths: Mapping[bytes, bytes]) -> None:
+    def _complete_backup(self, backup_name: str, original_paths: Mapping[bytes, bytes]) -> None:
         with suppress(OSError):  # The objects then keep their numbered names.
             metadata_fd = os.open(self._metadata_path(""), _DIRECTORY_FLAGS)
             restore_backup_layout(metadata_fd, backup_name, original_paths)
             os.close(metadata_fd)
+        with suppress(OSError):  # The registration of the backup tries again, and reports the error.
+            shared_inodes.separate(os.fsencode(self._metadata_path(backup_name)))
 
     def create_spare_backup_directory(self) -> None:
         """Create the spare directory that lets a backup be made on a full disk, if it is missing.

@@ -489,7 +489,7 @@ class Worker:
 
     def _on_backups_indexed(self, error: str) -> None:
         if error:
-            log(f"quarantined files are not in the quarantine index yet: {error}")
+            log(f"quarantined files are not indexed, or not separated from the replica, yet: {error}")
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._index_quarantined_backups)
 
     def _report_divergence(self, primary: str) -> None:

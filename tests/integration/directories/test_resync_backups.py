@@ -11,15 +11,20 @@ from stat import S_IFDIR, S_IFREG
 
 import pytest
 
+from hasys.directories.control_protocol import Directory, Settings
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.fs.tree import Tree
 from hasys.directories.protocol.changes import ROOT, STAGING, Created, Renamed, Written
 from hasys.directories.protocol.messages import Listing, ListingStep
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import DigestDepth
+from hasys.directories.storage import shared_inodes
 from hasys.directories.storage.file_access_by_id import DiskStore
+from hasys.directories.storage.resync_backup_quarantine_indexer import register_backups
+from hasys.restore.objects import opened
 from tests.support.directories.inline_loop import InlineLoop
 from tests.support.directories.manual_loop import ManualLoop
+from tests.support.file_table import assert_same, create_table
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
 DIRECTORY, FILE, NEW = b"d" * 16, b"f" * 16, b"n" * 16
@@ -109,3 +114,28 @@ def test_tree_of_any_depth_is_deleted_without_following_links(deep_path: Path) -
     remove_tree(str(deep_path / "top"))
     assert os.listdir(deep_path) == ["outside"]
     assert os.listdir(deep_path / "outside") == ["file"]
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_backup_of_an_earlier_release_is_separated_from_the_replica(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_full: bool
+) -> None:
+    live, backup = tmp_path / "data/table", tmp_path / "data/.hasys/kept-line-0"
+    backup.mkdir(parents=True)
+    for root in (live, tmp_path / "plain"):
+        create_table(root)
+    subprocess.run(["cp", "-al", live, backup], check=True)
+    if is_full:
+        monkeypatch.setattr(shared_inodes, "RESERVED_FRACTION", 1)
+        monkeypatch.setattr(shared_inodes, "RESERVED_BYTES", 1 << 62)
+        monkeypatch.setattr(shared_inodes, "_FICLONE", 0)
+    directories = (Directory("data", str(live.parent)),)
+    settings = Settings("identity", "shop", "n1", directories, {}, "", "", "", str(tmp_path / "lib"))
+    with opened(None, str(live.parent)) as root:
+        assert bool(register_backups(settings, {"data": root})) == is_full
+    assert os.listdir(backup.parent) == [backup.name]
+    if is_full:
+        assert (backup / "table/small-0").samefile(live / "small-0")
+    else:
+        assert_same(tmp_path / "plain", live)
+        assert_same(tmp_path / "plain", backup / "table")
