@@ -6,9 +6,11 @@ import errno
 import os
 from functools import partial
 
+from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.allocation import Allocation
 from hasys.directories.fs.replicated_write import ReplicatedWrite
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
+from hasys.directories.fs.tree import Node
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (
     FSYNC_DATA_ONLY,
@@ -84,12 +86,25 @@ class FileHandlers:
     def seek(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle LSEEK: find the next data or the next hole. Dirty pages must not be taken for a hole."""
         _, offset, whence, _ = LSEEK_IN.unpack_from(body)
-        node = self._context.node(node_id)
+        self._seek(unique, self._context.node(node_id), offset, whence, None)
 
-        def reply() -> None:
-            self._context.connection.reply(unique, UINT64.pack(os.lseek(self._tree.open(node), offset, whence)))
+    def _seek(self, unique: int, node: Node, offset: int, whence: int, flushed: int | None) -> None:
+        """Reply once the hole that decides the answer is flushed. ``flushed`` is the start of the last such hole.
 
-        self._context.after_dirty_pages(unique, node, reply)
+        Only holes are flushed, because the kernel also drops the pages from its cache.
+        """
+        fd = self._tree.open(node)
+        size = os.fstat(fd).st_size
+        start = os.lseek(fd, offset, whence) if whence == os.SEEK_HOLE and 0 <= offset < size else offset
+        end = fs_syscalls.seek_data(fd, start)
+        is_hole = start < end or (
+            end >= size and self._context.connection.write_back
+        )  # The kernel's size may be larger.
+        if is_hole and start != flushed:
+            again = partial(self._seek, unique, node, offset, whence, start)
+            self._context.after_dirty_pages(unique, node, again, start, end - start if end < size else 0)
+        else:
+            self._context.connection.reply(unique, UINT64.pack(os.lseek(fd, offset, whence)))
 
     def fsync(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle FSYNC and FSYNCDIR on all required replicas."""

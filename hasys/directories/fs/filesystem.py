@@ -10,7 +10,7 @@ from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.attributes import AttributeHandlers
 from hasys.directories.fs.directory_entry_requests import NamespaceHandlers
-from hasys.directories.fs.dirty_pages import DirtyPageFlusher
+from hasys.directories.fs.dirty_pages import DirtyPageFlusher, Pages
 from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
@@ -60,7 +60,7 @@ class FuseFileSystem:
         self.connection.on_initialized = partial(increase_read_ahead, path)
         inode_numbers = StableInodeNumbers(disk.tree, loop.readers) if stable_inodes else LocalInodeNumbers(disk.tree)
         self._nodes = inode_numbers.nodes
-        self._flusher = DirtyPageFlusher(self.connection, loop) if write_back else None
+        self._flusher = DirtyPageFlusher(self.connection, loop)
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers, self._flusher)
         cache_limiter = CacheLimiter(context, loop, path)
         for group in (
@@ -92,10 +92,10 @@ class FuseFileSystem:
 
     def flush_dirty_pages(self, on_done: Callable[[], None]) -> None:
         """Call ``on_done`` once the kernel has written back all files. It has none after a complete unmount."""
-        if self._flusher is None or self.connection.fd < 0:
+        if not self.connection.write_back or self.connection.fd < 0:
             on_done()
         else:
-            self._flusher.flush([number for number, node in self._nodes.items() if node.kind == FILE], on_done)
+            self._flusher.flush([Pages(number) for number, node in self._nodes.items() if node.kind == FILE], on_done)
 
     def close(self) -> None:
         """Close the FUSE connection. Every request that still waits for a reply fails."""

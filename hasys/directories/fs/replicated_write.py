@@ -94,6 +94,8 @@ class ReplicatedWrite:
             changes = deleted_files.with_reclaimed_space(self._write_locally, data)
         except OSError as error:
             self._context.refuse(self._unique, error, replicator, self._node, self._offset, self._size)
+            if self._flags & WRITE_CACHE:
+                self._context.drop_cached_pages(self._node, self._offset, self._size)
         else:
             self._send_changes_to_replicas(replicator, changes)
 
@@ -110,6 +112,8 @@ class ReplicatedWrite:
         self._context.disk.record_write(node)
         if self._count < len(data) and deleted_files.reclaim_space():
             return self._write_locally(data)
+        if self._count < len(data) and self._flags & WRITE_CACHE:  # The kernel ignores the count for a mapped file.
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         changes: tuple[Change, ...] = (Written(self._id, offset, data[: self._count], stat.st_mtime_ns),)
         if self._flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
             changes += clear_setid_bits(tree.open(node), tree.get_or_assign_id(node), stat)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TypeAlias
 
 from hasys.directories.fs.deleted_files import with_reclaimed_space
-from hasys.directories.fs.dirty_pages import DirtyPageFlusher
+from hasys.directories.fs.dirty_pages import DirtyPageFlusher, Pages
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers
 from hasys.directories.fs.syscalls import clamp_time
 from hasys.directories.fs.tree import FILE, RESERVED_NAMES, Node
@@ -72,7 +72,7 @@ class RequestContext:
         """Create the context for one mount.
 
         ``on_disk_error`` is called with each error of the local disk. If it returns True, another replica takes over
-        and the request gets no reply. Only a mount in write-back mode has a ``flusher``.
+        and the request gets no reply.
         """
         self.disk = disk
         self.tree = disk.tree
@@ -97,11 +97,15 @@ class RequestContext:
     def entry_reply(self, node: Node, stat: os.stat_result) -> bytes:
         """Return the reply to a request that looks up or creates a name."""
         node_id = self.number(node)
-        return encode_entry_reply(node_id, stat, node_id if self.inode_numbers.stable else 0)
+        return encode_entry_reply(
+            node_id, stat, node_id if self.inode_numbers.stable else 0, self.connection.write_back
+        )
 
     def attr_reply(self, node: Node, stat: os.stat_result) -> bytes:
         """Return the reply to a request for the attributes of a node that the kernel already knows."""
-        return encode_attr_reply(stat, self.number(node) if self.inode_numbers.stable else 0)
+        return encode_attr_reply(
+            stat, self.number(node) if self.inode_numbers.stable else 0, self.connection.write_back
+        )
 
     def replicator_for_object(self, node: Node) -> Replicator:
         """Return the replicator for changes to an object. One that is excluded or has no name is not replicated."""
@@ -121,8 +125,13 @@ class RequestContext:
         if name in RESERVED_NAMES and parent is self.tree.root:
             raise OSError(errno.EPERM, "hidden")
 
-    def after_dirty_pages(self, unique: int, node: Node, proceed: Callable[[], None]) -> None:
-        """Continue a request once the underlying file has all earlier writes. An ``OSError`` becomes the reply."""
+    def after_dirty_pages(
+        self, unique: int, node: Node, proceed: Callable[[], None], offset: int = 0, length: int = 0
+    ) -> None:
+        """Continue a request once the underlying file has all earlier writes to a range, by default to all of it.
+
+        An ``OSError`` becomes the reply.
+        """
 
         def on_flushed() -> None:
             try:
@@ -133,7 +142,12 @@ class RequestContext:
         if self._flusher is None or node.kind != FILE:
             proceed()
         else:
-            self._flusher.flush((self.number(node),), on_flushed)
+            self._flusher.flush((Pages(self.number(node), offset, length),), on_flushed)
+
+    def drop_cached_pages(self, node: Node, offset: int, length: int) -> None:
+        """Make the kernel read a range again. It would otherwise keep showing pages that it failed to write back."""
+        if self._flusher is not None:
+            self._flusher.flush((Pages(self.number(node), offset, length),), lambda: None)
 
     def log_apply_and_replicate(
         self,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from enum import IntEnum, IntFlag
+from stat import S_ISREG
 from struct import Struct
 
 MAJOR, MINOR = 7, 31
@@ -170,13 +171,17 @@ _CACHE_SECONDS = 3600
 """The kernel may cache names and attributes for this long, because nothing else changes them."""
 
 
-def attr_fields(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
-    """Return the fields of ``fuse_attr``. A nonzero ``inode`` replaces the file's local inode number."""
+def attr_fields(stat: os.stat_result, inode: int = 0, write_back: bool = False) -> tuple[int, ...]:
+    """Return the fields of ``fuse_attr``. A nonzero ``inode`` replaces the file's local inode number.
+
+    A file that may have dirty pages has at least one block, because ``tar --sparse`` reads no file without blocks. With
+    ``write_back``, that includes a file that is still empty on the disk.
+    """
     accessed, modified, changed = stat.st_atime_ns, stat.st_mtime_ns, stat.st_ctime_ns
     return (
         inode or stat.st_ino,
         stat.st_size,
-        stat.st_blocks,
+        stat.st_blocks or int(S_ISREG(stat.st_mode) and (write_back or stat.st_size > 0)),
         accessed // 1_000_000_000 & _UINT64_MASK,
         modified // 1_000_000_000 & _UINT64_MASK,
         changed // 1_000_000_000 & _UINT64_MASK,
@@ -193,18 +198,18 @@ def attr_fields(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
     )
 
 
-def encode_entry_reply(node_id: int, stat: os.stat_result, inode: int = 0) -> bytes:
+def encode_entry_reply(node_id: int, stat: os.stat_result, inode: int = 0, write_back: bool = False) -> bytes:
     """Return the reply to LOOKUP, and to every request that creates a name."""
-    return ENTRY.pack(node_id, 0, _CACHE_SECONDS, _CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
+    return ENTRY.pack(node_id, 0, _CACHE_SECONDS, _CACHE_SECONDS, 0, 0, *attr_fields(stat, inode, write_back))
 
 
 NEGATIVE_ENTRY = ENTRY.pack(0, 0, _CACHE_SECONDS, *[0] * 19)
 """The reply to LOOKUP for a name that does not exist. The kernel caches it."""
 
 
-def encode_attr_reply(stat: os.stat_result, inode: int = 0) -> bytes:
+def encode_attr_reply(stat: os.stat_result, inode: int = 0, write_back: bool = False) -> bytes:
     """Return the reply to GETATTR and SETATTR."""
-    return ATTR_OUT.pack(_CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
+    return ATTR_OUT.pack(_CACHE_SECONDS, 0, 0, *attr_fields(stat, inode, write_back))
 
 
 def encode_dirent(inode: int, next_position: int, kind: int, name: bytes) -> bytes:

@@ -126,10 +126,13 @@ static int reply_now(Requests *self, uint64_t unique, int error, const void *pay
     return write_reply(self->connection, unique, error, payload, size) < 0 ? -1 : HANDLED_AND_SENT;
 }
 
-static struct fuse_attr encode_attributes(const struct stat *info)
+/* Mirrors attr_fields in hasys/directories/fuse/protocol.py. */
+static struct fuse_attr encode_attributes(Requests *self, const struct stat *info)
 {
+    int may_be_dirty = !info->st_blocks && S_ISREG(info->st_mode)
+                       && (info->st_size > 0 || borrow_attr(self->connection, s_write_back) == Py_True);
     return (struct fuse_attr){
-        .ino = info->st_ino, .size = (uint64_t)info->st_size, .blocks = (uint64_t)info->st_blocks,
+        .ino = info->st_ino, .size = (uint64_t)info->st_size, .blocks = may_be_dirty ? 1 : (uint64_t)info->st_blocks,
         .atime = (uint64_t)info->st_atim.tv_sec, .atimensec = (uint32_t)info->st_atim.tv_nsec,
         .mtime = (uint64_t)info->st_mtim.tv_sec, .mtimensec = (uint32_t)info->st_mtim.tv_nsec,
         .ctime = (uint64_t)info->st_ctim.tv_sec, .ctimensec = (uint32_t)info->st_ctim.tv_nsec,
@@ -211,7 +214,7 @@ static int look_up_entry(Requests *self, PyObject *directory, const char *name, 
     if (lookups < 0 || set_int_attr(node, s_lookups, (uint64_t)lookups + 1) < 0)
         return decline();
     *out = (struct fuse_entry_out){.nodeid = info.st_ino, .entry_valid = CACHE_SECONDS, .attr_valid = CACHE_SECONDS,
-                                   .attr = encode_attributes(&info)};
+                                   .attr = encode_attributes(self, &info)};
     return 0;
 }
 
@@ -236,7 +239,7 @@ static int get_attributes(Requests *self, const struct fuse_in_header *header)
     struct stat info;
     if (fd < 0 || fstat((int)fd, &info) < 0)
         return 0;
-    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(&info)};
+    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(self, &info)};
     return reply_now(self, header->unique, 0, &out, sizeof out);
 }
 
@@ -328,7 +331,7 @@ static int set_local_attributes(Requests *self, uint64_t unique, PyObject *node,
     struct stat info;
     if ((kind != REGULAR_FILE && kind != DIRECTORY) || !change_attributes((int)fd, in, &info))
         return 0;
-    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(&info)};
+    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(self, &info)};
     return reply_now(self, unique, 0, &out, sizeof out);
 }
 
@@ -353,7 +356,7 @@ static int set_attributes(Requests *self, const struct fuse_in_header *header, c
     put_attributes(&frames, object.id, &info, 1, (in->valid & FATTR_ATIME) != 0);
     if (!(in->valid & (FATTR_MODE | FATTR_UID | FATTR_GID)))
         predictor_on_times_changed(&self->predictor, header->nodeid, frames.number);
-    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(&info)};
+    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(self, &info)};
     return replicate(self, &frames, header->unique, &out, sizeof out);
 }
 
@@ -432,7 +435,7 @@ static int create(Requests *self, const struct fuse_in_header *header, const cha
     put_number(&frames, 0, 8);  /* The lengths of the link target and of the extended attributes. */
     put_attributes(&frames, parent.id, &parent_info, 0, 0);
     struct fuse_entry_out out = {.nodeid = info.st_ino, .entry_valid = CACHE_SECONDS, .attr_valid = CACHE_SECONDS,
-                                 .attr = encode_attributes(&info)};
+                                 .attr = encode_attributes(self, &info)};
     int result = record_creation(self, node, id) ? replicate(self, &frames, header->unique, &out, sizeof out) : -1;
     return result < 0 || call_no_args(self->on_node_added) < 0 ? -1 : result;
 }

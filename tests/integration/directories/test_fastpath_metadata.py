@@ -232,7 +232,9 @@ class Active(Replica):
             expected = fuse.encode_entry_reply(found.inode, self.tree.stat(found))
             assert _without_ctime(payload, 40) == _without_ctime(expected, 40)  # storing the ID changes it
         elif len(payload) == fuse.ATTR_OUT.size:
-            assert payload == fuse.encode_attr_reply(self.tree.stat(self.tree.nodes.get(node, self.tree.root)))
+            assert payload == fuse.encode_attr_reply(
+                self.tree.stat(self.tree.nodes.get(node, self.tree.root)), 0, self.connection.write_back
+            )
         return op, early, error, len(payload)
 
     def parse_listing(self, payload: bytes, plus: bool) -> Iterator[tuple[bytes, int, int]]:
@@ -241,7 +243,9 @@ class Active(Replica):
             entry, payload = payload[: plus * fuse.ENTRY.size], payload[plus * fuse.ENTRY.size :]
             _, _, length, kind = fuse.DIRENT.unpack_from(payload)
             if inode := int.from_bytes(entry[:8], sys.byteorder):
-                assert entry == fuse.encode_entry_reply(inode, self.tree.stat(self.tree.nodes[inode]))
+                assert entry == fuse.encode_entry_reply(
+                    inode, self.tree.stat(self.tree.nodes[inode]), 0, self.connection.write_back
+                )
             yield payload[fuse.DIRENT.size :][:length], kind, inode
             payload = payload[fuse.DIRENT.size + length + -length % 8 :]
 
