@@ -387,6 +387,8 @@ class ReplyFlag(IntFlag):
     """The receiver understands ``VerificationState``."""
     KEEPS_JOURNAL = 8
     """The receiver understands ``ResyncBase`` and ``FileProgress``."""
+    KEEPS_SETID_BITS = 16
+    """The receiver drops no setuid or setgid bit, and preserves a file whose bit the primary lacks."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -516,7 +516,10 @@ class ReceiverSession:
         for records in chunk_records(changes if common else self._journal.announcement()):
             self.send(records)
         flags, primary = (
-            ReplyFlag.EXTENDED_RESYNC | ReplyFlag.STORES_VERIFICATION | ReplyFlag.KEEPS_JOURNAL,
+            ReplyFlag.EXTENDED_RESYNC
+            | ReplyFlag.STORES_VERIFICATION
+            | ReplyFlag.KEEPS_JOURNAL
+            | ReplyFlag.KEEPS_SETID_BITS,
             hello.in_sync_set,
         )
         if (metadata.copies.writer, metadata.line) == (primary.writer, primary.line):

@@ -45,10 +45,12 @@ class VerificationSchedule:
         verifications, hours = self._verifications, settings.compare_hours
         verifications.max_rate = settings.compare_limit
         verifications.is_window_open = not hours or any(window.includes(time.time()) for window in hours)
-        in_sync = [peer.node for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
-        if in_sync and 0 < settings.compare_every <= now - self._interval_start:
+        in_sync = [peer for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
+        is_upgraded = self._file.predates_upgrade and all(peer.flags & ReplyFlag.KEEPS_SETID_BITS for peer in in_sync)
+        if in_sync and settings.compare_every and (is_upgraded or settings.compare_every <= now - self._interval_start):
             self._interval_start = now
-            verifications.schedule(in_sync)
+            self._file.predates_upgrade &= not is_upgraded
+            verifications.schedule(peer.node for peer in in_sync)
         state = verifications.state(self._verified_at)
         for node in state.positions:
             if node not in settings.peers or not (settings.compare_every or node in state.requested):

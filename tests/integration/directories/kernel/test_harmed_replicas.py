@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from hasys.directories.control_protocol import Verify
+from hasys.directories.storage.verification_file import VerificationFile
+from hasys.restore.objects import opened
 from tests.support.directories.clones import open_on_disk
 from tests.support.directories.environment import Environment, Node, create_environment, wait_until
+from tests.support.directories.inline_loop import InlineLoop
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -48,12 +52,19 @@ def _wait_for_quarantine(env: Environment, node: Node) -> str:
     return next(event.text for event in node.events if event.kind == "FilesSetAside")
 
 
-def test_verification_gives_a_standby_its_bits_back(env: Environment) -> None:
+def test_standby_gets_its_bits_back_by_one_verification_after_the_upgrade(env: Environment) -> None:
     n1, n2 = env.nodes
     _drop_bits(n2)
-    n1.send(Verify())
+    n1.stop()
+    with open_on_disk(n1.path) as replica:
+        (replica / ".hasys/compared").write_bytes(b"")
+    n1.settings = replace(n1.settings, compare_every=3600.0)
+    n1.start()
+    n1.promote()
     wait_until(lambda: _modes(n2) == MODES, "the Standby is repaired", n1, n2)
     assert (_modes(n1), _modes(n2, ".hasys/kept-*/*")) == (MODES, {})
+    with open_on_disk(n1.path) as replica, opened(None, f"{replica}/.hasys") as metadata:
+        wait_until(lambda: not VerificationFile(metadata, InlineLoop()).predates_upgrade, "it is not repeated")
 
 
 @pytest.mark.parametrize("cause", ["verification", "resync"])
