@@ -1,8 +1,7 @@
 """Quarantine the files of Redis or MariaDB before the instance follows a primary that may lack its writes.
 
 Redis replaces its data when it follows a primary, and MariaDB rolls back its last commits when it starts as a replica.
-After a recovery or an accepted loss, the gap can be of any length, so the instance waits for the copy. After an
-ordinary failover, redundancy and free space matter more, and the copy is optional.
+The instance therefore waits for the copy, unless an operator gives up its writes.
 """
 
 from __future__ import annotations
@@ -20,14 +19,11 @@ from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.resources.driver import TemporaryError
 from hasys.resources.ocf_promotable import mysql, redis
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
-from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, OUTDATED, SharedState, was_lost_as_primary
+from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, LOST_ATTRIBUTE, OUTDATED, SharedState
 from hasys.util import quarantine
 from hasys.util.files import replace_file
 
 log = logging.getLogger(__name__)
-
-FREE_SPACE_FACTOR = 4
-"""An optional copy must leave this many times the size of all copies free, because nothing deletes them."""
 
 
 class DivergedData:
@@ -72,7 +68,8 @@ class DivergedData:
         # A primary that has served through a recovery keeps its earlier term, and lacks nothing.
         term = record.followed_terms.get(record.primary) or record.term
         recovered = term - term % RECOVERY_JUMP if own.data == OUTDATED else 0
-        return max(recovered, int(own.forever_attributes.get(GIVEN_UP_ATTRIBUTE, "0")) + 1)
+        lost = (int(own.forever_attributes.get(name, "0")) for name in (GIVEN_UP_ATTRIBUTE, LOST_ATTRIBUTE))
+        return max(recovered, max(lost) + 1)
 
     async def flush(self) -> None:
         """Write data that is at risk to disk, before the instance stops. Raise ``TemporaryError`` on failure."""
@@ -93,18 +90,6 @@ class DivergedData:
         except (HasysError, OSError) as error:
             raise self._hold(error) from None
         self._held_term = self._waived_term = 0
-        await self._preserve_after_failover()
-
-    async def _preserve_after_failover(self) -> None:
-        own, primary = self._state.instance(self._node), self._state.record.primary
-        if not self._has_known_files or primary in ("", self._node) or not was_lost_as_primary(own):
-            return
-        try:
-            if (await self._read_note()).removeprefix("promoted ") == str(own.term):
-                await to_thread.run_sync(self._copy_files, await self._service.load_parameters(), FREE_SPACE_FACTOR)
-                await self._write_note(f"kept {self._first_safe_term}")
-        except (HasysError, OSError) as error:
-            log.warning("%s: follows %s without a copy of its files: %s", self._service.ref, primary, error)
 
     def give_up(self) -> bool:
         """Let the instance follow without the copy that has failed, and return whether one has."""
@@ -115,16 +100,14 @@ class DivergedData:
         with suppress(OSError):
             await anyio.Path(self._note).unlink()
 
-    def _copy_files(self, parameters: dict[str, str], free_space_factor: int = 0) -> None:
+    def _copy_files(self, parameters: dict[str, str]) -> None:
         files: dict[str, Path] = (redis.list_data_files if self._is_redis else mysql.list_data_files)(parameters)
         if files:
             ref, reason = self._service.ref, msg("promotable.diverged", "it may have writes that the new primary lacks")
             origin = quarantine.Origin(ref.kind, ref.group, ref.name, str(next(iter(files.values()))), reason)
             parent = self._services.data_directory / "quarantine"
-            if free_space_factor:
-                size = sum(map(quarantine.disk_usage, files.values()))
-                headroom = free_space_factor * (size + quarantine.disk_usage(parent))
-                quarantine.check_space(parent, size + headroom, origin.path)
+            # Nothing deletes the copies, and repeated failovers must not leave the service without room to grow.
+            quarantine.check_space(parent, 2 * sum(map(quarantine.disk_usage, files.values())), origin.path)
             self._services.quarantine.copy(origin, files, parent)
 
     async def _read_note(self) -> str:

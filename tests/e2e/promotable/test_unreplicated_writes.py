@@ -9,7 +9,7 @@ import pytest
 from hasys.config.node_yaml_parser import load
 from hasys.lab.cluster import CommandFailed
 from tests.support.messages import english, pattern
-from tests.support.promotable.products import MariaDB, Redis
+from tests.support.promotable.products import MariaDB, Product, Redis
 from tests.support.promotable.service import TIMEOUT_SECONDS, PromotableService, promotable_service
 
 pytestmark = [pytest.mark.deep, pytest.mark.timeout(400)]
@@ -97,6 +97,25 @@ def test_redis_keeps_its_writes_after_a_failover_and_skips_the_quarantine_only_o
         output = cluster.hasys("recover", service.group, "--yes", "--accept-loss", timeout=TIMEOUT_SECONDS)
         assert output.count(english("recover.skips_quarantine", group=service.group, node="n2")) == 1
         assert service.wait_settled() == "n1"
+
+
+@pytest.mark.parametrize("product", [Redis(syncs_each_write=True), MariaDB()], ids=lambda product: product.name)
+def test_lost_primary_follows_only_once_its_files_are_in_the_quarantine(product: Product) -> None:
+    with promotable_service(product, profile="wan") as service:
+        cluster, lab = service.cluster, service.lab
+        cluster.apply(service.manifest())
+        assert service.wait_settled() == "n1"
+        obstacle = load(cluster.folder / "n1/node.yaml").data_dir / "promotable/quarantine"
+        cluster.machine("n1").run("touch", str(obstacle))
+        lab.sync_disks()
+        lab.power_off("n1")
+        cluster.wait_running(service.group, "n2", TIMEOUT_SECONDS)
+        lab.power_on("n1")
+        service.until(lambda: f"'hasys recover {service.group}'" in service.resource_message(), "n1 to be held")
+        assert not service.pids("n1")
+        cluster.machine("n1").run("rm", str(obstacle))
+        assert service.wait_settled() == "n2"
+        assert "DataQuarantined" in cluster.hasys("events", "-o", "json")
 
 
 def test_mariadb_is_drained_and_keeps_its_commits_after_an_accepted_loss() -> None:

@@ -71,29 +71,48 @@ async def test_data_that_may_exist_nowhere_else_is_copied_once(
     assert read_copies(tmp_path) == ["writes"] * copies
 
 
-async def test_instance_without_space_is_held_until_an_operator_gives_up_its_data(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("obstacle", ["no space", "failed copy"])
+@pytest.mark.parametrize(
+    ("primary_term", "is_given_up", "was_lost"),
+    [
+        pytest.param(RECOVERED, False, False, id="recovery"),
+        pytest.param(3, True, False, id="accepted loss"),
+        pytest.param(3, False, True, id="failover"),
+    ],
+)
+async def test_instance_without_a_copy_is_held_until_an_operator_gives_up_its_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str, primary_term: int, is_given_up: bool, was_lost: bool
 ) -> None:
-    monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: False)
-    data = open_data(tmp_path, 2, RECOVERED)
+    if obstacle == "no space":
+        monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: False)
+    else:
+        (tmp_path / "index").touch()
+    data = open_data(tmp_path, 2, primary_term, is_given_up=is_given_up, was_lost=was_lost)
+    await data.note_promotion()
     assert not data.give_up(), "the operator has not been told of this data yet"
     with pytest.raises(TemporaryError, match=pattern("promotable.held_for_quarantine", group="cache")):
         await data.preserve()
     assert await data.is_at_risk()
     assert data.give_up()
     await data.preserve()
-    assert (await data.is_at_risk(), data.give_up(), read_copies(tmp_path)) == (False, False, [])
+    assert (await data.is_at_risk(), data.give_up(), (tmp_path / "quarantine").exists()) == (False, False, False)
 
 
-@pytest.mark.parametrize(("free_bytes", "copies"), [(1 << 30, 1), (8192, 0)])
-async def test_lost_primary_is_copied_once_if_there_is_ample_space_and_is_never_held(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_bytes: int, copies: int
-) -> None:
-    monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: needed <= free_bytes)
-    await open_data(tmp_path, 2, 0).note_promotion()
+@pytest.mark.parametrize("has_noted_promotion", [True, False])
+async def test_lost_primary_is_copied_once(tmp_path: Path, has_noted_promotion: bool) -> None:
+    if has_noted_promotion:
+        await open_data(tmp_path, 2, 0).note_promotion()
     for _ in range(2):
         await open_data(tmp_path, 2, 3, was_lost=True).preserve()
-    assert read_copies(tmp_path) == ["writes"] * copies
+    assert read_copies(tmp_path) == ["writes"]
+
+
+async def test_copy_leaves_the_service_room_to_grow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    data = open_data(tmp_path, 2, 3, was_lost=True)
+    size = quarantine.disk_usage(tmp_path / "own.rdb")
+    monkeypatch.setattr(quarantine, "has_space", lambda directory, needed: needed <= size)
+    with pytest.raises(TemporaryError, match=pattern("promotable.held_for_quarantine", group="cache")):
+        await data.preserve()
 
 
 def test_binary_logs_outside_the_data_directory_are_included(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
