@@ -26,6 +26,7 @@ POSITION_DIFFERS = msg(
 )
 _USER = "hasys_replay"
 """A temporary account. With --skip-grant-tables instead, the server would not load its installed plugins."""
+_MISSING_ROW, _DUPLICATE_ROW = 1032, 1062
 _OVERRIDES = (
     # Nothing but the replay may change the data.
     *("--skip-networking", "--skip-slave-start", "--event-scheduler=OFF", "--init-connect="),
@@ -35,6 +36,8 @@ _OVERRIDES = (
     *("--local-infile=ON", "--log-bin-trust-function-creators=ON", "--gtid-strict-mode=OFF"),
     *("--innodb-lock-wait-timeout=86400", "--wait-timeout=86400", "--myisam-recover-options=BACKUP,FORCE"),
     "--loose-sql-safe-updates=OFF",
+    # No backup has the rows of a MEMORY table. The server logs each row error that it skips, with the table.
+    *("--slave-exec-mode=STRICT", f"--slave-skip-errors={_MISSING_ROW},{_DUPLICATE_ROW}"),
     # The real server needs its memory, and the files are synced once at the end.
     *("--innodb-buffer-pool-size=256M", "--skip-large-pages", "--skip-memlock", "--innodb-fast-shutdown=1"),
     *("--innodb-buffer-pool-load-at-startup=OFF", "--innodb-buffer-pool-dump-at-shutdown=OFF"),
@@ -46,14 +49,11 @@ CREATE OR REPLACE USER {user}@localhost IDENTIFIED BY '{password}';
 GRANT ALL ON *.* TO {user}@localhost WITH GRANT OPTION;
 GRANT PROXY ON ''@'%' TO {user}@localhost WITH GRANT OPTION;
 """
-_BEGIN = """SET GLOBAL slave_exec_mode = IF(EXISTS(
-SELECT 1 FROM information_schema.tables WHERE engine = 'MEMORY' AND table_schema != 'information_schema'
-), 'IDEMPOTENT', 'STRICT');
-SELECT @@global.slave_exec_mode;
+_LIST_MEMORY_TABLES = """SELECT CONCAT('hasys MEMORY table ', HEX(CONCAT(table_schema, '.', table_name)))
+FROM information_schema.tables WHERE engine = 'MEMORY' AND table_schema != 'information_schema' LIMIT 1000000;
 """
-"""No backup has the rows of a MEMORY table, so logged changes to them cannot be applied."""
-_MODE_BYTES = 64
-"""The part of the client's output that has the result of that query."""
+_MEMORY_TABLE = re.compile(rb"hasys MEMORY table ([0-9A-F]+)\n")
+_SKIPPED_ROW = re.compile(rb"Could not execute \w+ event on table (.+?); ")
 _FINISH = """SET sql_log_bin = 0, sql_mode = '', autocommit = 1;
 UPDATE IGNORE mysql.roles_mapping SET User = 'root' WHERE User = '{user}';
 DROP USER IF EXISTS {user}@localhost;
@@ -63,6 +63,7 @@ SHUTDOWN;
 _COMMITTED = re.compile(r"InnoDB: Last binlog file '(.+)', position (\d+)")
 _PREPARED = re.compile(r"Found (\d+) prepared transaction\(s\) in InnoDB")
 _CLIENT_ERROR = re.compile(r"^ERROR ?(\d*).*", re.MULTILINE)
+_MAX_NAMES = 10
 _SERIES = re.compile(r"\d+\.\d+")
 
 
@@ -102,13 +103,14 @@ def replay(
             "--max-allowed-packet=1G",
             *["--force"] * bool(errors),
         ]
+        list_tables = f"echo {shlex.quote(_LIST_MEMORY_TABLES)}"
         # One session does everything, because the transactions may use temporary tables or replace all accounts.
-        statements = f"echo {shlex.quote(_BEGIN)} && {shlex.join([*decode, str(transactions)])} && cat"
+        statements = f"{list_tables} && {shlex.join([*decode, str(transactions)])} && cat"
         script = f"{{ {statements}; }} | {shlex.join(apply)} >{shlex.quote(str(work / 'output'))}"
         with commands.Process(
             ["bash", "-o", "pipefail", "-c", script],
             timeout=commands.NO_TIMEOUT,
-            stdin=_FINISH.format(user=_USER).encode(),
+            stdin=(_LIST_MEMORY_TABLES + _FINISH.format(user=_USER)).encode(),
             environment=environment,
         ) as session:
             result = wait_while_working(session.poll, logs)
@@ -117,15 +119,34 @@ def replay(
             raise _failed(result.stderr)
         if wait_while_working(server.poll, logs).status:
             raise _failed(_read_server_log(work))
-    with (work / "output").open("rb") as output:
-        was_tolerant = b"IDEMPOTENT" in output.read(_MODE_BYTES)
+    memory_tables = {bytes.fromhex(name.decode()) for name in _find_in_file(_MEMORY_TABLE, work / "output")}
+    if damaged := _find_in_file(_SKIPPED_ROW, work / "server.log") - memory_tables:
+        raise Refused(
+            msg(
+                "mariadb_replay.rows_differ",
+                "the binary logs do not fit the backup, which lacks or already has rows of {names}, as after a change "
+                "with sql_log_bin = 0; choose a time before that change, or after a later backup",
+                names=_join_names(damaged),
+            )
+        )
     note = msg(
-        "mariadb_replay.memory_tables",
-        "the database in {path} has MEMORY tables, which come back empty; the replay therefore tolerated any missing "
-        "or duplicate rows in all tables",
+        "mariadb_replay.memory_tables_empty",
+        "the MEMORY tables of the database in {path} come back empty ({names}); check any rows that were copied from "
+        "them after the backup",
         path=instance.data,
+        names=_join_names(memory_tables),
     )
-    return [note] if was_tolerant else []
+    return [note] if memory_tables else []
+
+
+def _find_in_file(pattern: re.Pattern[bytes], path: Path) -> set[bytes]:
+    """Return the first group of each line that matches. The file can have a line for each transaction."""
+    with path.open("rb") as file:
+        return {match[1] for match in map(pattern.search, file) if match}
+
+
+def _join_names(tables: set[bytes]) -> str:
+    return b", ".join(sorted(tables)[:_MAX_NAMES]).decode(errors="replace") + ", ..." * (len(tables) > _MAX_NAMES)
 
 
 def check_errors(client_output: str, expected: Sequence[int]) -> None:

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hasys.drill.mariadb import recovery, server
+from hasys.drill.mariadb import recovery
 from hasys.drill.mariadb.log_chain import LogChain, LogDirectory
 from hasys.drill.mariadb.log_file import MAGIC, EventType, LogName
 from tests.support.messages import has_message
@@ -42,23 +42,3 @@ def test_change_to_the_current_user_is_noted(tmp_path: Path, statement: str, is_
     chain.follow([write_log(tmp_path / "later", 100, statement, "CREATE DATABASE d")])
     notes = "\n".join(recovery._Replay.describe(Mock(_chain=chain, _target=20, _instance=Mock(data="/db"))))
     assert has_message(notes, "mariadb_replay.current_user") == is_noted
-
-
-@pytest.mark.parametrize("mode", ["IDEMPOTENT", "STRICT"])
-def test_replay_returns_a_note_if_it_was_tolerant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: str) -> None:
-    """Scripts stand in for MariaDB. The server runs until the client has read its input."""
-    scripts = {
-        "mariadbd": "mkfifo stop; echo ready for connections >server.log; read line <stop",
-        "mariadb-binlog": "true",
-        "mariadb": f"sed -n 's/^SELECT @@global.slave_exec_mode;$/{mode}/p'; echo >stop",
-    }
-    for name, script in scripts.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\ncd {tmp_path}\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-    monkeypatch.setenv("PATH", path := f"{tmp_path}:/usr/bin:/bin")
-    monkeypatch.setattr(server, "ENVIRONMENT", {"PATH": path})
-    for check in ("_check_version", "check_position"):
-        monkeypatch.setattr(server, check, Mock())
-    instance = Mock(data=tmp_path, log_directory=tmp_path, option_file=None, option=lambda _: "")
-    notes = "\n".join(server.replay(instance, NAME, 0, tmp_path / "transactions", tmp_path))
-    assert has_message(notes, "mariadb_replay.memory_tables") == (mode == "IDEMPOTENT")

@@ -146,12 +146,30 @@ def test_dropped_table_returns_with_every_row(history: History, monkeypatch: pyt
     notes = history.restore(tree, history.before_drop)
     assert {file.owner() for file in tree.glob("data/d/*")} == {"mysql"}, "restored settings gain no rights"
     assert all(has_message(notes, f"mariadb_replay.{code}") for code in ("done", "non_transactional", "other_files"))
-    assert has_message(notes, "mariadb_replay.memory_tables")
+    assert has_message(notes, "mariadb_replay.memory_tables_empty", names="d.sessions")
     assert sorted(os.listdir(tree)) == ["data", "my.cnf"]
     with running_server(tree, "--event-scheduler=OFF") as server:
         assert server.sql(CONTENT) == history.content
     assert "kept" in history.content
     assert has_message(refusal(lambda: history.collect(tree / "data")), "mariadb_replay.other_history")
+
+
+@pytest.mark.parametrize(
+    ("unlogged", "logged"),
+    [
+        pytest.param("insert `주문` values (2)", "update `주문` set n = 3 where n = 2", id="missing"),
+        pytest.param("delete from `주문`", "insert `주문` values (1)", id="duplicate", marks=pytest.mark.deep),
+    ],
+)
+def test_memory_table_excuses_no_row_of_another_table(history: History, unlogged: str, logged: str) -> None:
+    configure(live := history.copy("base"), *DURABLE_LOGS, "binlog_format=row")
+    with running_server(live) as server:
+        server.sql("use d; create table `주문` (n int primary key) select 1 as n; insert sessions values (1)")
+        snapshot = replace(history.snapshot, time=server.copy_to(tree := live.with_suffix(".backup")))
+        server.sql(f"use d; delete from sessions; set sql_log_bin = 0; {unlogged}; set sql_log_bin = 1; {logged}")
+        arguments = {str(live): str(tree)}, history.repository, snapshot, next_second()
+    error = refusal(lambda: anyio.run(partial(roll_forward, *arguments, live_until=time.time())))
+    assert has_message(error, "mariadb_replay.rows_differ", names="d.주문")
 
 
 @pytest.mark.parametrize("other", ["ERROR 1396 (HY000) at line 9: b", "ERROR 1146 (42S02): b", "ERROR at line 9: b"])
