@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import Group, Operation
 from hasys.model.coded_messages import msg
-from hasys.placement import farms, group_rules, node_selection
+from hasys.placement import farms, group_rules, node_selection, promotable_eligibility
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 
@@ -74,6 +74,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         builder.finish_operation(op, False, _describe_cancellation(op.node))
         return
     remaining = groups_on_node(builder, op.node)
+    if not (remaining or node.record.shutdown_boot_id):
+        remaining = [group for group in builder.groups.values() if promotable_eligibility.may_return_to(op.node, group)]
     if not remaining:
         builder.finish_operation(op, True, msg("placement.drain_finished", "{node} has no groups", node=op.node))
         return

@@ -37,7 +37,7 @@ def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if not info.runs_groups:
         return msg("placement.witness_runs_no_groups", "a witness cannot run groups")
     condition = condition_of(info, view)
-    if not condition.is_ready:
+    if not condition.is_ready and not promotable_eligibility.must_return_to(node, group, view):
         return msg("placement.node_state", "{state}, {reason}", state=condition.state.value, reason=condition.reason)
     if view.is_excluded(node):
         for other in sorted(view.token_nodes & view.nodes.keys()):

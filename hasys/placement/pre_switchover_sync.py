@@ -37,8 +37,8 @@ def move_without_loss(builder: DecisionBuilder, name: str, node: str, cause: str
     """Begin a graceful move that no fault has caused. Bring an asynchronous standby on ``node`` in sync first."""
     group = builder.groups[name]
     is_asynchronous = database_eligibility.is_asynchronous_standby(node, group)
-    must_wait = is_asynchronous or _awaits_confirmation(node, group, builder.view)
-    if not (must_wait and database_eligibility.can_prepare(group, builder.view)):
+    must_sync = is_asynchronous and database_eligibility.can_prepare(group, builder.view)
+    if not (must_sync or _awaits_confirmation(node, group, builder.view)):
         builder.move_group(name, node, cause, "MoveStarted")
     elif group.record.destination in ("", node):  # Otherwise a switchover is being prepared, which comes first.
         renew_destination(builder, name, node)
@@ -53,8 +53,11 @@ def is_holder_unfit(group: Group, view: ClusterView) -> bool:
 
 
 def _awaits_confirmation(node: str, group: Group, view: ClusterView) -> bool:
-    """Return whether the group can stay until the promotable instances on ``node`` have shown that they keep up."""
-    serving = [promotion for promotion in group.promotions.values() if promotion.is_serving]
+    """Return whether the group can stay until the promotable instances on ``node`` have shown that they keep up.
+
+    A primary can have clients before the rest of its group has started.
+    """
+    serving = [each for each in group.promotions.values() if each.is_serving and each.primary == group.assignment.node]
     if not serving or not view.confirms_moves or is_holder_unfit(group, view):
         return False
     holder = view.nodes[group.assignment.node]

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.promotion_record import PromotionRecord, explain_wait_for_nodes
@@ -15,6 +17,24 @@ def find_fault(node: str, group: Group) -> str:
     """Return the error of one of the node's instances, or "". The group is still tried there as a last resort."""
     records = sorted(group.promotions.items())
     return next((concat(name, ": ", record.faults[node]) for name, record in records if node in record.faults), "")
+
+
+def may_return_to(node: str, group: Group) -> bool:
+    """Return whether the group has left the node, but no other instance has taken over from its primary yet."""
+    is_last_primary = any(each.primary == node and node in each.current for each in group.promotions.values())
+    return is_last_primary and group.assignment.node not in ("", node)
+
+
+def must_return_to(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether a drained node takes the group back, because its last writes have reached no other instance."""
+    info = view.nodes[node]
+    if not info.record.drained or group.assignment.node not in group.record.failures:
+        return False
+    is_only_source = any(
+        record.primary == node and not record.promoted and record.successors == {node}
+        for record in group.promotions.values()
+    )
+    return is_only_source and condition_of(replace(info, record=replace(info.record, drained=False)), view).is_ready
 
 
 def rank(node: str, group: Group) -> tuple[int, int]:

@@ -189,6 +189,7 @@ class PromotableInstanceManager(ReplicaManager):
             may_move_here=may_move_to(self._node, group, cache.nodes, cache.groups),
             destination=group.status.destination,
             destination_until=group.status.destination_until,
+            unready_nodes=frozenset(n for n, node in cache.nodes.items() if node.status.state == NodeState.NOT_READY),
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:

@@ -16,7 +16,7 @@ from hasys.api.schema.promotion import SCORE_ATTRIBUTE, record_of, score_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.model.promotion_record import explain_wait_for_nodes
+from hasys.model.promotion_record import explain_wait_for_nodes, identify_move
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources import spec_defaults
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
@@ -492,10 +492,17 @@ class PromotableDriver(Driver):
         await self._try_to_store(mark_demoted, notify("post", "demote", self._node))
         return True
 
+    @property
+    def _is_planned_move(self) -> bool:
+        """Whether the group could have stayed, as in a switchover, or in a drain or a failback that was confirmed."""
+        group, record = self._instance.group, self._state.record
+        is_confirmed = record.confirmed_move == identify_move(record.term, group.holder, group.destination_until)
+        return group.is_requested or is_confirmed
+
     async def _publish_position(self) -> None:
         try:
             if position := await positions.read_written(self._service):
-                await self._try_to_store(positions.publish(position, is_requested=self._instance.group.is_requested))
+                await self._try_to_store(positions.publish(position, is_required=self._is_planned_move))
         except (HasysError, OSError) as error:
             log.warning("%s: the Standbys cannot wait for the last writes: %s", self._service.ref, error)
 

@@ -12,6 +12,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources.ocf_promotable import mysql, positions
+from hasys.resources.ocf_promotable.primary_watch import PrimaryWatch
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
 from hasys.resources.ocf_promotable.shared_state import (
     CURRENT,
@@ -88,6 +89,26 @@ class Follower:
     async def check_if_due(self) -> None:
         if self.is_watched and anyio.current_time() >= self._check_at:
             await self._check(self._state.record.term)
+
+    async def watch_primary(self) -> None:
+        """While the instance is current, do for MariaDB's primary what its agent cannot do if it is down."""
+        term, watch = self._state.record.term, PrimaryWatch(self._service)
+
+        def is_counted_on() -> bool:
+            record = self._state.record
+            return self.is_watched and record.term == term and self._node in record.current
+
+        while self._service.is_semisynchronous and is_counted_on():
+            await watch.poll()
+            primary, group = self._state.record.primary, self._services.get_group(self._service.resource)
+            if watch.is_overdue and is_counted_on() and primary in group.unready_nodes:
+                await self._leave(term)
+                obstacle = msg(
+                    "promotable.primary_alone",
+                    "{node} may be acknowledging commits without this instance; check the replication link",
+                    node=primary,
+                )
+                self.set_obstacle(obstacle, is_final=True)
 
     async def _check(self, term: int) -> None:
         try:
@@ -227,7 +248,7 @@ class Follower:
     async def _wait_for_last_writes(self, demotion: pb.PromotionNotification) -> bool:
         """Return False if the demoted primary's last position does not arrive in time, and it can resume instead."""
         required = positions.find_published(self._state.value, demotion.term)
-        if not (position := required or positions.find_published(self._state.value, demotion.term, is_requested=False)):
+        if not (position := required or positions.find_published(self._state.value, demotion.term, is_required=False)):
             return True
         may_be_next = self._services.get_group(self._service.resource).holder in ("", self._node, demotion.node)
         async for _ in Attempts(LAST_WRITES_SECONDS if may_be_next else RETRY_SECONDS):

@@ -113,7 +113,8 @@ class Instance:
                 self._predecessor = None
             async with anyio.create_task_group() as tasks:
                 steps = self._reconcile, self._handle_next_notification, self.follower.check_if_due, self._report_status
-                for step in (*steps, self._move_check.run_step, self._diverged_data.note_promotion):
+                checks = self.follower.watch_primary, self._move_check.run_step, self._diverged_data.note_promotion
+                for step in (*steps, *checks):
                     tasks.start_soon(self._repeat, step)
         self._idle.set()
 

@@ -19,6 +19,13 @@ from hasys.resources.driver import TemporaryError
 from hasys.util import async_commands, commands
 
 QUERY_TIMEOUT_SECONDS = 10.0
+MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.2, 1.0
+POLLS_PER_TIMEOUT = 5
+STALL_SHARE = 0.6
+"""The share of the server's timeout for which a commit must be seen waiting. It began up to one poll earlier.
+
+A shorter time would rule out the Standby before a fault of the Active's network has moved the group.
+"""
 _APPLIED = "@@gtid_current_pos AS Current_Pos, @@gtid_slave_pos AS Slave_Pos"
 _STATUS = rf"SHOW SLAVE STATUS\G SELECT 1 AS Answered /*M! , {_APPLIED} */\G"
 """MySQL skips the comment. The applied position is read last, so that a replica without lag shows none."""
@@ -160,6 +167,11 @@ class PrimaryStatus:
     """Empty unless a commit is waiting. The value changes with each commit that a replica acknowledges."""
     timeout: float = 10.0
     """The seconds after which the server stops waiting."""
+
+    @property
+    def poll_interval(self) -> float:
+        """The seconds between the queries that notice a waiting commit before its timeout."""
+        return min(max(self.timeout / POLLS_PER_TIMEOUT, MIN_POLL_SECONDS), MAX_POLL_SECONDS)
 
 
 def parse_primary_status(columns: Mapping[str, str]) -> PrimaryStatus:

@@ -17,17 +17,17 @@ from hasys.v1 import objects_pb2 as pb
 _PROPERTY = "hasys-last-position"
 """The cluster property with a term and the position at which it ended. Earlier versions neither set nor read it."""
 _AUTOMATIC_PROPERTY = "hasys-automatic-position"
-"""The same for a move that no operator has requested, and that continues if the position does not arrive."""
+"""The same for a move that a fault, a shutdown or a rule has forced, which continues without the position."""
 
 
-def publish(position: str, *, is_requested: bool = True) -> Change:
-    name = _PROPERTY if is_requested else _AUTOMATIC_PROPERTY
+def publish(position: str, *, is_required: bool = True) -> Change:
+    name = _PROPERTY if is_required else _AUTOMATIC_PROPERTY
     return lambda state: state.properties.update({name: f"{state.term} {position}"})
 
 
-def find_published(state: pb.Promotion, term: int, *, is_requested: bool = True) -> str:
+def find_published(state: pb.Promotion, term: int, *, is_required: bool = True) -> str:
     """Return the last position of the primary of ``term``, or "" if it has published none."""
-    name = _PROPERTY if is_requested else _AUTOMATIC_PROPERTY
+    name = _PROPERTY if is_required else _AUTOMATIC_PROPERTY
     published_term, _, position = state.properties.get(name, "").partition(" ")
     return position if published_term == str(term) else ""
 

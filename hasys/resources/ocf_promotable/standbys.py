@@ -18,13 +18,6 @@ from hasys.v1 import objects_pb2 as pb
 
 CATCH_UP_SECONDS = 3.0
 """The time in which a Standby must show that it has received a position of the primary."""
-MAX_POLL_SECONDS = 1.0
-POLLS_PER_TIMEOUT = 5
-STALL_SHARE = 0.6
-"""The share of the server's timeout for which a commit must be seen waiting. It began up to one poll earlier.
-
-A shorter time would rule out the Standby before a fault of the Active's network has moved the group.
-"""
 MIN_TIMEOUT_SECONDS = 10.0
 """The server's timeout that gives such a move twice the time that it needs."""
 
@@ -84,19 +77,18 @@ class Standbys:
             try:
                 await self._drop_when_alone(await self._service.create_client())
             except HasysError:
-                await anyio.sleep(MAX_POLL_SECONDS)
+                await anyio.sleep(mysql.MAX_POLL_SECONDS)
 
     async def _drop_when_alone(self, client: mysql.Client) -> None:
         """Drop the Standbys before the server stops waiting for them, or else as soon as it has."""
         stall, deadline = "", 0.0
         while self._current:
             status = await client.read_primary()
-            self._timeout = status.timeout
-            interval = min(max(status.timeout / POLLS_PER_TIMEOUT, shared_state.POLL_SECONDS), MAX_POLL_SECONDS)
+            self._timeout, interval = status.timeout, status.poll_interval
             if status.is_alone:
                 await self._drop_nodes(await _find_behind(client, self._current, status.position))
             if not stall or status.stall != stall:
-                stall, deadline = status.stall, anyio.current_time() + STALL_SHARE * status.timeout
+                stall, deadline = status.stall, anyio.current_time() + mysql.STALL_SHARE * status.timeout
             elif (remaining := deadline - anyio.current_time()) > 0:
                 interval = min(interval, remaining)
             elif self._instance.group.holder == self._instance.node:  # A group that leaves may stop in time.

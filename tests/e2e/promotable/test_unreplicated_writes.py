@@ -118,6 +118,61 @@ def test_lost_primary_follows_only_once_its_files_are_in_the_quarantine(product:
         assert "DataQuarantined" in cluster.hasys("events", "-o", "json")
 
 
+def cut_replication(service: PromotableService) -> str:
+    """Return the shell command with which n1 drops the packets of its database to n2."""
+    rule = f"ip daddr {service.cluster.machine('n2').address()} tcp sport {{ 3306, 6379 }} drop"
+    return f"nft 'table ip cut {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}'"
+
+
+@pytest.mark.parametrize(
+    ("product", "write", "read"),
+    [
+        pytest.param(Redis(), f"redis-cli set {UNREPLICATED} 1", "redis-cli keys '*'", id="redis"),
+        pytest.param(
+            MariaDB(), f"mariadb -e 'CREATE DATABASE {UNREPLICATED}'", "mariadb -e 'SHOW DATABASES'", id="mariadb"
+        ),
+    ],
+)
+def test_drain_returns_to_its_node_if_replication_fails_after_the_check(
+    product: Product, write: str, read: str
+) -> None:
+    with promotable_service(product, profile="wan") as service:
+        cluster, n1 = service.cluster, service.cluster.machine("n1")
+        script = f"if rm /run/armed; then {cut_replication(service)}; {write}; fi"
+        spec = {"run": {"command": ["true"]}, "undo": {"command": ["sh", "-c", script]}, "after": ["server"]}
+        metadata = {"name": "last-write", "group": service.group}
+        command = {"apiVersion": "hasys/v1", "kind": "Command", "metadata": metadata, "spec": spec}
+        cluster.apply(f"{service.manifest()}\n---\n{json.dumps(command)}")
+        assert service.wait_settled() == "n1"
+        n1.run("touch", "/run/armed")
+        with pytest.raises(CommandFailed, match=pattern("placement.drain_no_target")):
+            cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
+        cluster.wait_running(service.group, "n1", TIMEOUT_SECONDS)
+        service.wait_for_writes()
+        n1.run("nft", "delete", "table", "ip", "cut")
+        cluster.wait_running(service.group, "n2", TIMEOUT_SECONDS)
+        assert UNREPLICATED in cluster.machine("n2").run("sh", "-c", read)
+        assert not service.find_lost_writes("n2")
+        assert "CommitsGivenUp" not in cluster.hasys("events", "-o", "json")
+
+
+def test_mariadb_loses_no_commit_if_its_agent_the_link_and_then_the_active_fail() -> None:
+    with promotable_service(MariaDB(), profile="wan") as service:
+        cluster, lab, n1 = service.cluster, service.lab, service.cluster.machine("n1")
+        cluster.apply(service.manifest())
+        assert service.wait_settled() == "n1"
+        n1.freeze("node")  # The supervisor would start another agent.
+        n1.kill("agent")
+        n1.run("sh", "-c", cut_replication(service))
+        n1.run("mariadb", "-e", f"CREATE DATABASE {UNREPLICATED}", timeout=TIMEOUT_SECONDS)
+        lab.power_off("n1")
+        service.until(lambda: service.latest_status()["phase"] == "Blocked", "the group to wait for n1")
+        lab.power_on("n1")
+        assert service.wait_settled() == "n1"
+        assert UNREPLICATED in n1.run("mariadb", "-e", "SHOW DATABASES")
+        assert not service.find_lost_writes("n1")
+
+
 def test_mariadb_is_drained_and_keeps_its_commits_after_an_accepted_loss() -> None:
     with promotable_service(MariaDB(), profile="wan") as service:
         cluster, lab = service.cluster, service.lab

@@ -8,7 +8,7 @@ import pytest
 
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.model.cluster_view import Group, Operation, OperationType
-from hasys.model.placement_records import Assignment, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
 from hasys.model.promotion_record import PromotionRecord, identify_move
 from hasys.placement import node_selection, promotable_eligibility
 from hasys.placement.decide import evaluate_placement
@@ -161,6 +161,32 @@ def test_planned_move_needs_a_recent_confirmation(is_drain: bool, lag: float, ho
 def test_lagging_standby_takes_over_from_a_drained_node_only_after_a_fault(disk_failed: bool, holder: str) -> None:
     group = group_with(replace(SERVING, faults={"n2": "lags"}))
     assert place(group, drained=True, disk_failed=disk_failed).assignment.node == holder
+
+
+@pytest.mark.parametrize(
+    ("current", "changes", "is_eligible"),
+    [(N1, {}, True), (BOTH, {}, False), (N1, {"agent_alive": False}, False), (N1, {"shutdown_boot_id": "1"}, False)],
+)
+def test_drained_node_takes_the_group_back_only_if_no_other_has_its_last_writes(
+    current: frozenset[str], changes: dict[str, object], is_eligible: bool
+) -> None:
+    group = group_with(replace(SERVING, promoted=False, current=current), holder="n2")
+    group = replace(group, record=replace(group.record, failures={"n2": GroupFailureRecord(1, "lags")}))
+    view = make_view(group)
+    view = view.with_node(with_changes(view.nodes["n1"], drained=True, **changes))
+    assert ("n1" in node_selection.eligible_nodes(group, view)) is is_eligible
+
+
+def test_drain_of_a_starting_group_needs_a_confirmation_once_its_primary_serves() -> None:
+    group = group_with(SERVING)
+    waiting = place(replace(group, record=replace(group.record, phase=Phase.STARTING)), drained=True).record
+    assert (waiting.assignment.node, waiting.destination) == ("n1", "n2")
+
+
+@pytest.mark.parametrize(("primary", "may_return"), [("n1", True), ("n2", False)])
+def test_drain_is_not_finished_before_another_instance_has_taken_over(primary: str, may_return: bool) -> None:
+    group = group_with(replace(SERVING, primary=primary, promoted=False), holder="n2")
+    assert promotable_eligibility.may_return_to("n1", group) is may_return
 
 
 def test_faulty_node_keeps_a_group_that_the_standby_could_not_start() -> None:

@@ -104,7 +104,7 @@ async def test_automatic_move_waits_and_then_announces_the_loss(
     service, arrives_at = redis_service(), waiting.clock.loop_time() + lag
     promotion = service.resource.status.promotion
     promotion.term, promotion.primary, promotion.instances["n2"].data = 2, "n1", pb.PromotableInstance.Current
-    positions.publish("a:100", is_requested=False)(promotion)
+    positions.publish("a:100", is_required=False)(promotion)
 
     async def query(parameters: object) -> str:
         return "a:100" if waiting.clock.loop_time() >= arrives_at else "a:99"

@@ -538,10 +538,10 @@ async def test_restarted_mariadb_is_current_only_once_it_has_caught_up(tmp_path:
     async with start_cluster(tmp_path, agent=MARIADB) as cluster:
         n1, n2 = cluster.nodes
         await n1.promote()
-        mariadb.primary, mariadb.primary_queries = "0-1-9", 0
+        mariadb.primary = "0-1-9"
         n2.instance.service.cgroup.kill()
-        await cluster.until(lambda: mariadb.primary_queries > 0)
-        daemon = cluster.read_log("n2/daemon")
+        await cluster.until(lambda: "n2" not in n2.instance.state.record.current and n2.instance.follower.is_watched)
+        daemon, mariadb.primary_queries = cluster.read_log("n2/daemon"), 0
         await n2.restart_agent()
         await cluster.until(lambda: mariadb.primary_queries > 3)
         assert n2.instance.state.record.current == {"n1"}
@@ -558,7 +558,7 @@ async def test_disconnected_mariadb_stays_current_until_its_primary_is_known_to_
         cluster.update(lambda resource: resource.spec.check_interval.CopyFrom(duration(0.2)))
         await n1.promote()
         mariadb.primary, mariadb.primary_queries, mariadb.replica["Slave_IO_Running"] = None, 0, "Connecting"
-        await cluster.until(lambda: mariadb.primary_queries > 1)
+        await cluster.until(lambda: mariadb.primary_queries > 3)
         assert "n2" in n2.instance.state.record.current
         mariadb.primary = "0-1-6"
         await cluster.until(lambda: "n2" not in n2.instance.state.record.current)
@@ -711,6 +711,36 @@ async def test_primary_drops_a_standby_that_does_not_acknowledge(
             assert n1.instance.state.record.current == {"n1"}
             mariadb.semisync, mariadb.replica["Gtid_IO_Pos"] = healthy, "0-1-6"
             await cluster.until(lambda: "n2" in n1.instance.state.record.current)
+
+
+@pytest.mark.parametrize("link", ["silent", "waiting", "timed out"])
+async def test_standby_rules_itself_out_while_the_agent_of_the_primary_is_down(
+    tmp_path: Path, mariadb: MariaDB, link: str
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        await n1.instance._end_supervision()
+        cluster.group, queries = replace(cluster.group, unready_nodes=frozenset({"n1"})), mariadb.primary_queries
+        await cluster.until(lambda: mariadb.primary_queries > queries + 5)
+        assert "n2" in n2.instance.state.record.current
+        mariadb.primary = None if link == "silent" else "0-1-6"
+        mariadb.semisync = replace(mariadb.semisync, stall="5" * (link == "waiting"), is_alone=link == "timed out")
+        await cluster.until(lambda: has_message(str(cluster.events), "promotable.primary_alone", node="n1"))
+        assert n2.instance.state.record.current == {"n1"}
+
+
+async def test_standby_stays_current_however_long_the_takeover_after_a_power_loss_takes(
+    tmp_path: Path, mariadb: MariaDB
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        await n1.instance._end_supervision()
+        mariadb.primary, mariadb.primary_queries = None, 0
+        await cluster.until(lambda: mariadb.primary_queries > 2 * mysql.POLLS_PER_TIMEOUT)
+        await n1.lose()
+        await n2.promote()
 
 
 async def test_short_semisync_timeout_is_reported_until_it_is_raised(tmp_path: Path, mariadb: MariaDB) -> None:
