@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.adoption.keepalived.redis_persistence import block_volatile_replication
 from hasys.importing import keepalived
 from hasys.importing.keepalived import preprocessor
 from hasys.importing.keepalived.addresses import ADDRESS_BLOCKS
@@ -72,9 +73,11 @@ class Installation:
 
     def translate(self, nodes: Sequence[str]) -> KeepalivedImport:
         """Translate the configuration into objects."""
-        return keepalived.translate(
+        result = keepalived.translate(
             self.read_text(), nodes, read_script_file, path=Path(self.config), default_user=_default_script_user()
         )
+        block_volatile_replication(result)
+        return result
 
     def read_entries(self) -> tuple[ConfigEntry, ...]:
         """Return the top-level settings."""

@@ -65,8 +65,11 @@ class NotifyTranslator:
         if script.error:
             self._settings.mark_untranslated(setting, script.error)
             return None
-        if blocker := inspect_command(script.command, self._read_file).blocker:
-            self._result.blockers[setting.line] = blocker
+        inspection = inspect_command(script.command, self._read_file)
+        if inspection.blocker:
+            self._result.blockers[setting.line] = inspection.blocker
+        if inspection.replicates_redis:
+            self._result.replication_lines.append(setting.line)
         for note in script.notes:
             self._result.record_behavior_difference(note, setting.line)
         if not script.user:

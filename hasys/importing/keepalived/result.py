@@ -23,6 +23,8 @@ class KeepalivedImport(ImportResult):
 
     blockers: dict[int, str] = field(default_factory=dict)
     """By line, why the objects would not do what keepalived does, with the remedy."""
+    replication_lines: list[int] = field(default_factory=list)
+    """The lines whose scripts make Redis a replica."""
     weights: dict[tuple[str, str], int] = field(default_factory=dict)
     """The weight of each monitor that has one, by group and name."""
 

@@ -1,4 +1,4 @@
-"""Detect scripts that stop keepalived or look for it. After a migration, the daemon no longer runs."""
+"""Detect scripts that stop keepalived or look for it, which no longer runs after a migration, or replicate Redis."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ _PROBE = re.compile(r"\b(pidof|pgrep|ps|is-active|kill|killall|pkill)\b|\bstatus
 _DAEMON = re.compile(r"\bkeepalived(\.service|\.pid)?(?![\w/.-])")
 """The name of the daemon, as opposed to that of a script or a log."""
 _MESSAGE = re.compile(r"\s*(?:(?:then|else|do|\S+\))\s+)?(?:(?:echo|printf|logger|log|mail)\b|\w+=[\"'][^$`])")
+_REPLICATION = re.compile(r"^[^#\n]*\b(?:slaveof|replicaof)\s+(?!no\s+one\b)", re.IGNORECASE | re.MULTILINE)
 _MAX_FILES = 8
 
 
@@ -29,6 +30,7 @@ class ScriptInspectionResult:
     stops_keepalived: bool
     unreadable: tuple[str, ...]
     needs_keepalived: bool
+    replicates_redis: bool
 
     @property
     def blocker(self) -> str:
@@ -69,12 +71,12 @@ def inspect_command(command: Sequence[str], read: ScriptReader) -> ScriptInspect
     """Look for a statement that stops keepalived, in the command itself and in its script files."""
     paths = [word for position, word in enumerate(command) if _is_script(word, position)][:_MAX_FILES]
     texts = {path: read(path) for path in paths}
-    statements = [
-        s for text in (" ".join(command), *filter(None, texts.values())) for s in _find_daemon_statements(text)
-    ]
+    code = " ".join(command), *filter(None, texts.values())
+    statements = [s for text in code for s in _find_daemon_statements(text)]
     stops = any(_STOP.search(s) and " -0 " not in s for s in statements)  # Signal 0 only tests for a process.
     unreadable = tuple(path for path, text in texts.items() if text is None)
-    return ScriptInspectionResult(stops, unreadable, any(map(_PROBE.search, statements)))
+    needs_keepalived = any(map(_PROBE.search, statements))
+    return ScriptInspectionResult(stops, unreadable, needs_keepalived, any(map(_REPLICATION.search, code)))
 
 
 def _is_script(word: str, position: int) -> bool:

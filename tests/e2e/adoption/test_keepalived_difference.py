@@ -79,7 +79,8 @@ echo $3 >/run/notified
 Before=keepalived.service
 [Service]
 Type=notify
-ExecStart=/usr/bin/redis-server --supervised systemd --protected-mode no --dir /run --repl-diskless-sync-delay 0
+ExecStart=/usr/bin/redis-server --supervised systemd --protected-mode no --dir /run --appendonly yes \\
+    --repl-diskless-sync-delay 0
 [Install]
 WantedBy=multi-user.target
 """,
@@ -160,7 +161,7 @@ class Pair:
 
     def restart_empty(self, node: str, peer: str) -> None:
         """Restart Redis without its data, and check that the peer keeps every write."""
-        self.run(node, "systemctl stop cache; rm -f /run/dump.rdb; systemctl start cache")
+        self.run(node, "systemctl stop cache; rm -rf /run/dump.rdb /run/appendonly*; systemctl start cache")
         until(lambda: "link_status:down" not in self.run(peer, "redis-cli info"), TIMEOUT_SECONDS, "any replication")
         assert self.run(peer, "redis-cli get writes").strip() == str(self.writes)
 
@@ -247,6 +248,16 @@ def test_same_things_run_on_the_same_nodes(pair: Pair, scenario: Callable[[Pair]
         pair.expect(n1=MASTER, n2=BACKUP)
         change_manager()
         pair.expect(n1=MASTER, n2=BACKUP)
+
+
+def test_redis_without_an_append_only_file_is_refused_on_either_node(pair: Pair) -> None:
+    for node, code in (("n1", "keepalived.redis_without_aof"), ("n2", "adopt_keepalived.blocked_line")):
+        pair.run(node, "redis-cli config set appendonly no")
+        result = run_adopt(pair.cluster, "n1", "keepalived", "--dry-run")
+        pair.run(node, "redis-cli config set appendonly yes")
+        assert result.returncode
+        assert has_message(result.stdout + result.stderr, code)
+    assert not run_adopt(pair.cluster, "n1", "keepalived", "--dry-run").returncode
 
 
 def test_replica_that_restarts_empty_in_a_stopped_group_erases_nothing(pair: Pair) -> None:

@@ -630,6 +630,20 @@ def test_file_that_would_behave_differently_is_refused(body: str, code: str) -> 
     assert has_message(result.stderr, f"keepalived.{code}")
 
 
+@pytest.mark.parametrize(
+    ("script", "is_replica"),
+    [
+        ("$CLI -a secret SLAVEOF 192.0.2.2 6379", True),
+        ("case $3 in\nBACKUP) redis-cli replicaof $peer 6379;;\nesac", True),
+        ("redis-cli slaveof no one", False),
+        ("# redis-cli slaveof peer 6379\nsystemctl stop nginx", False),
+    ],
+)
+def test_script_that_makes_redis_a_replica_is_noted(script: str, is_replica: bool) -> None:
+    result = keepalived.translate(instance_with("notify /notify.sh"), NODES, lambda path: script)
+    assert bool(result.replication_lines) is is_replica
+
+
 def test_lines_that_keepalived_ignores_too_are_no_reason_for_a_refusal() -> None:
     assert import_instance("notify /a\nnotify /b\ntrack_script { undefined }\n@n2 priority 20").blockers == {}
 
