@@ -22,6 +22,7 @@ from hasys.resources.postgresql import (
     rewind_and_clone,
     unlogged_table_preservation,
 )
+from hasys.resources.postgresql.backup.own_command import withhold_own_command
 from hasys.resources.postgresql.backup.primary import manage_backups
 from hasys.resources.postgresql.backup.standby import support_backups
 from hasys.resources.postgresql.backup.state import BackupState
@@ -110,6 +111,7 @@ class PostgresReplica:
             lambda: (*get_spec().clients, *self.get_pooler_networks()),
             required=lambda: required_by_spec(get_spec(), cluster),
             prepare_archive_command=self._prepare_archive_command,
+            withholds_own_command=lambda: withhold_own_command(self._context),
             node=node,
             keeps_role_out_of_backups=lambda: self.is_cluster_upgraded(),  # It is set later.
             peer_hosts=lambda: [peer.host for peer in self.get_peers()],

@@ -119,6 +119,8 @@ class ManagedConfig:
     """A function that returns whether the cluster level allows :attr:`role_file` and the start lock of a primary."""
     prepare_archive_command: Callable[[], str] = str
     """A blocking function that returns the required ``archive_command``, or "" if the stanza is another group's."""
+    withholds_own_command: Callable[[], bool] = bool
+    """A blocking function that returns whether the user's ``archive_command`` would write to another group's stanza."""
     _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
     """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
     _relies_on_slots: threading.Event = field(default_factory=threading.Event, repr=False, compare=False)
@@ -339,6 +341,8 @@ class ManagedConfig:
             if self.keeps_role_out_of_backups():
                 archiving = _render_settings({"archive_command": required["archive_command"]})
                 required["archive_command"] = ""  # A server without the archive file keeps its WAL.
+        elif self.withholds_own_command():
+            required["archive_command"] = ""
         has_new_command = self._update_volatile(self.archive_file, archiving)
         role = _SPEC_MARKER + _render_settings(required) if required else ""
         for file in (self.archive_file, self.runtime_file) if archiving else (self.runtime_file,):

@@ -9,6 +9,7 @@ from functools import partial
 import anyio
 
 from hasys.model.coded_messages import msg
+from hasys.model.postgresql_backup_actions import copy_message
 from hasys.resources.postgresql import config_maintenance
 from hasys.resources.postgresql.backup import archive_slot
 from hasys.resources.postgresql.backup.state import backup_spec
@@ -53,7 +54,7 @@ async def run_backup_tasks(
             while context.status.state not in states:  # noqa: ASYNC110  # The status has no event.
                 await anyio.sleep(POLL_SECONDS)
             if spec is None:
-                tasks: Sequence[Task] = [partial(_release_wal, context)]
+                tasks: Sequence[Task] = [partial(_release_wal, context), partial(_report_withheld_command, context)]
             else:
                 tasks = [partial(load_settings, context), *create_tasks(spec)]
             await run_with_side_tasks(partial(_wait_for_change, context, spec), tasks)
@@ -86,6 +87,15 @@ async def load_settings(context: ReplicaContext) -> None:
     """Load the archive settings now instead of at the next periodic refresh."""
     with closing(Session(context.cluster)) as session, suppress(QueryFailed):
         await config_maintenance.refresh_config(context, session)
+
+
+async def _report_withheld_command(context: ReplicaContext) -> None:
+    while True:
+        if stanza := context.backups.withheld_stanza:
+            report_repository_problem(context, "repository", copy_message(context.quarantine_writer.group, stanza))
+        else:
+            report_repository_usable(context)
+        await anyio.sleep(POLL_SECONDS)
 
 
 async def _release_wal(context: ReplicaContext) -> None:

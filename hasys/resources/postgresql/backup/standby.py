@@ -26,6 +26,7 @@ async def support_backups(context: ReplicaContext, store: ReplicaRecordStore) ->
         return (
             partial(_retain_unarchived_wal, context, store),
             partial(_check_repository, context, store, spec),
+            partial(_accept_new_machine, context, store, spec),
             partial(file_server.serve_files, context, spec),
         )
 
@@ -45,6 +46,22 @@ async def _retain_unarchived_wal(context: ReplicaContext, store: ReplicaRecordSt
                 position = primary_report(context, store).archived_position
                 await archive_slot.retain_wal_from(context, context.server.shared_session, position)
         await anyio.sleep(role_loop.CHECK_SECONDS)
+
+
+async def _accept_new_machine(context: ReplicaContext, store: ReplicaRecordStore, spec: pb.PostgreSQLBackup) -> None:
+    """Let a standby on new hardware archive after a failover, once it has seen its primary archive.
+
+    In a clone of the whole cluster, the primary does not, and only its report from before the cloning says otherwise.
+    """
+    ownership, threads = context.stanza_ownership, context.cluster.threads
+    position = primary_report(context, store).archived_position
+    while not spec.read_only and await threads.run(ownership.has_changed_machine, spec):
+        await anyio.sleep(role_loop.POLL_SECONDS)
+        previous, position = position, primary_report(context, store).archived_position
+        if 0 < previous < position:
+            with suppress(OSError):  # The next file that the primary archives causes another attempt.
+                await threads.run(ownership.claim, spec)
+                await role_loop.load_settings(context)
 
 
 async def _check_repository(context: ReplicaContext, store: ReplicaRecordStore, spec: pb.PostgreSQLBackup) -> None:

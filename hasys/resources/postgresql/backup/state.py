@@ -37,7 +37,9 @@ class BackupState:
         """Return the status of each replica as the store has it."""
         self.get_address: Callable[[], str] = str
         """Return the address at which the other nodes reach this one."""
-        self.resource_uid = ""
+        self.node = self.resource_uid = ""
+        self.withheld_stanza = ""
+        """The stanza of another database to which the user's own ``archive_command`` would write, if it ran."""
         self.report = pb.PostgreSQLBackupStatus()
         """The report of this replica. Call :meth:`publish` after changing it."""
         self.requests: list[BackupRequest] | None = None
@@ -49,7 +51,7 @@ class BackupState:
         self, node: str, get_reports: Callable[[], Mapping[str, pb.CopyStatus]], get_address: Callable[[], str]
     ) -> None:
         """Connect the state to the agent, and take over what this node has last reported about the stanza."""
-        self.get_reports, self.get_address = get_reports, get_address
+        self.node, self.get_reports, self.get_address = node, get_reports, get_address
         previous = get_reports().get(node, pb.CopyStatus()).postgresql.backup
         self.report = pb.PostgreSQLBackupStatus(
             location=previous.location,

@@ -206,6 +206,7 @@ class Restorer:
             if is_read_only:  # This node's WAL does not continue the archive.
                 current = CurrentHistory()
             result = await recovery.run(target, current)
+            await self._threads.run(self._context.stanza_ownership.forget_machines, self._area.data)
             if is_read_only or await self._is_from_other_group(result, record):
                 result = replace(result, is_copy=True, highest_timeline=result.highest_timeline + COPY_TIMELINE_JUMP)
             await self._threads.run(installation.check_can_install, self._context.quarantine_writer, self._area)

@@ -12,10 +12,11 @@ import pytest
 
 from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryTarget
+from hasys.resources.postgresql.backup import ownership
 from hasys.resources.postgresql.backup.primary import request_backup
 from hasys.resources.postgresql.backup.setup_checks import prepare_primary
 from tests.integration.postgresql.kernel import environment
-from tests.integration.postgresql.kernel.backup_helpers import Repository, report, write_segments
+from tests.integration.postgresql.kernel.backup_helpers import Repository, create_database, report, write_segments
 from tests.integration.postgresql.kernel.environment import BIN_DIR, PORT, SKIP_REASON, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import AS_POSTGRES
 from tests.support.messages import has_message, pattern
@@ -152,3 +153,65 @@ async def test_a_copy_with_the_manifest_of_production_archives_only_after_a_take
             repository.env = env
             await repository.wait_until_archived()
             assert await repository.restore_rows(f"--target-timeline={env.store.record.line}") == [0, 1, 2, 3]
+
+
+async def test_a_clone_of_the_cluster_archives_only_after_a_take_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ownership, "read_hardware_ids", lambda: {"production"})
+    async with create_database() as env:
+        (repository := Repository(env)).enable()
+        first, second = env.primary, env.sync_standby
+        for node in (first, second):
+            await node.stop()
+        await env.promote(first)
+        await second.start_standby()
+        await repository.wait_for_event(first, "BackupCompleted")
+        await repository.wait_until_archived()
+        for node in (first, second):
+            await node.stop()
+        before = list_files(repository)
+
+        monkeypatch.setattr(ownership, "read_hardware_ids", lambda: {"clone"})
+        for primary, standby in ((second, first), (first, second)):
+            await standby.stop()
+            await env.promote(primary)
+            await standby.start_standby()
+            await env.wait_for_sync_standby(primary)
+            await write_segments(primary, range(env.store.record.line * 10, env.store.record.line * 10 + 2))
+            warning = await repository.wait_for_event(primary, "BackupRepositoryUnusable")
+            assert has_message(warning, "postgresql_backup.copy")
+            assert list_files(repository) == before
+
+        await prepare_primary(first.replica.context, env.spec.backup, replace_archiving=False, take_over=True)
+        await repository.wait_until_archived()
+        for row in range(100, 130):
+            await write_segments(first, range(row, row + 1))
+            await repository.wait_until_archived()
+            if not second.replica.context.stanza_ownership.is_withheld(env.spec.backup):
+                break
+        await first.power_off()
+        await env.promote(second)
+        await write_segments(second, range(200, 201))
+        await repository.wait_until_archived()
+
+
+async def test_a_copy_without_backups_does_not_run_the_archive_command_of_production(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with production() as repository:
+        env, (node,) = repository.env, repository.env.nodes
+        await node.stop()
+        node.cluster.config.write_text(f"archive_mode = on\n{node.cluster.config.read_text()}")
+        env.spec.ClearField("backup")
+        await env.promote(node)
+        assert "archive-push" in await node.query_value("show archive_command"), "production keeps its own command"
+        await node.stop()
+        before = list_files(repository)
+
+        monkeypatch.setattr(environment, "PASSWORD", "the-password-of-another-cluster")
+        monkeypatch.setattr("socket.gethostname", lambda: "test-server")
+        node.reset_replica()
+        await env.promote(node)
+        await write_segments(node, range(3))
+        assert has_message(await repository.wait_for_event(node, "BackupRepositoryUnusable"), "postgresql_backup.copy")
+        await node.stop()
+        assert list_files(repository) == before

@@ -1,0 +1,38 @@
+"""Keep the user's own ``archive_command`` from writing to the stanza of the database from which this one was copied.
+
+``spec.backup`` overrides that command, so it easily survives unnoticed, and takes effect in a copy without the field.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from hasys.resources.postgresql.configuration.local_files import take_snapshot
+from hasys.resources.postgresql.replica_context import ReplicaContext
+
+_STANZA = re.compile(r"""(?:--stanza[ \t]+|stanza=)["']?([\w.-]+)""", re.IGNORECASE)
+"""Matches pgBackRest's option, its environment variable, and the usual variable of a script."""
+_PATH = re.compile(r"/[\w./+-]+")
+_MAX_SCRIPT_BYTES = 1 << 16
+
+
+def withhold_own_command(context: ReplicaContext) -> bool:
+    """Return whether the command must not run, and note the stanza for the report. This blocks."""
+    foreign = context.stanza_ownership.list_foreign_stanzas(context.get_spec().read_only_stanzas)
+    command = take_snapshot(context.settings).values.get("archive_command", "") if foreign else ""
+    context.backups.withheld_stanza = min(find_stanzas(command) & foreign, default="")
+    return bool(context.backups.withheld_stanza)
+
+
+def find_stanzas(command: str) -> set[str]:
+    """Return the stanzas that a command names, also in the scripts that it calls by their paths."""
+    return {name for code in (command, *map(_read_script, _PATH.findall(command))) for name in _STANZA.findall(code)}
+
+
+def _read_script(path: str) -> str:
+    try:
+        is_script = Path(path).is_file() and 0 < Path(path).stat().st_size <= _MAX_SCRIPT_BYTES
+        return Path(path).read_text(errors="replace") if is_script else ""
+    except OSError:
+        return ""
