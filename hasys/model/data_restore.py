@@ -122,6 +122,8 @@ class Outcome:
     """Why the last attempt has failed."""
     copies: tuple[str, ...] = ()
     """The restores whose previous data is still in this node's quarantine."""
+    awaits_software: bool = False
+    """Whether the node has yet to restore the settings and programs of an earlier restore."""
 
     def has_finished(self, restore_id: str) -> bool:
         return self.last is not None and (self.last.id, self.last.phase) == (restore_id, DONE)

@@ -136,6 +136,7 @@ class Gate:
                     group=context.name,
                 )
             )
+        ahead = await self.software.find_config_files_ahead(stamps.files.restore)
         if marker is not None:
             restore_software = partial(self.software.restore, marker.id, epoch)
             self._installation = installation = Installation(context, directories, marker, stamps, restore_software)
@@ -143,10 +144,23 @@ class Gate:
                 await context.job.cancel_and_wait()
             await installation.run()
             context.discard_in_background()
-        await self._check_stamps(stamps)
+            ahead = ahead if installation.marker.phase == ABANDONED else []
+        if ahead:
+            self._refuse(
+                msg(
+                    "data_restore.config_file_restored",
+                    "{group} does not start, because {node} has received the ConfigFile {names} of a restore, but not "
+                    "its files; run 'hasys data restore {group}'; if no backup is left, "
+                    "'hasys data restore {group} --cancel --accept-loss' starts it as it is",
+                    group=context.name,
+                    node=context.agent.node,
+                    names=", ".join(ahead),
+                )
+            )
+        await self._check_stamps(stamps, epoch)
         self._installation = None
 
-    async def _check_stamps(self, stamps: Stamps) -> None:
+    async def _check_stamps(self, stamps: Stamps, epoch: int) -> None:
         """Make sure that this node has the database and the software of a restore that another node has finished."""
         context = self._context
         try:
@@ -154,7 +168,7 @@ class Gate:
         except Refused as error:
             self._refuse(str(error))
         try:
-            if stamps.files.restore and await self.software.restore(stamps.files.restore):
+            if stamps.files.restore and await self.software.follow(stamps.files.restore, epoch):
                 context.report("Restored", marker=Marker("", "", Source(), phase=DONE))
         except (HasysError, OSError) as error:
             self._refuse(describe_way_out(context.name, error))

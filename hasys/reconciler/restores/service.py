@@ -206,7 +206,8 @@ class GroupRestores:
         return is_pending or was_working
 
     async def read_outcome(self) -> Outcome:
-        return Outcome(await self._context.read(LAST, Marker), self._context.problem, await self._context.list_kept())
+        last, copies = await self._context.read(LAST, Marker), await self._context.list_kept()
+        return Outcome(last, self._context.problem, copies, await self.gate.software.has_requests())
 
     async def _request(self, key: object, work: Callable[[], Awaitable[_Result]]) -> _Result | Progress:
         """Start the work unless an earlier request with the same key has, and wait a while for its result."""

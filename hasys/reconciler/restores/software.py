@@ -5,8 +5,9 @@ from __future__ import annotations
 import math
 import sys
 import time
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import anyio
@@ -32,6 +33,18 @@ DAMAGE_SECONDS = 600.0
 """The time after a request for which the service, which has yet to stop, may go on damaging files."""
 CACHE_POLL_SECONDS = 0.05
 _RECORD = "software"
+_ONLY_CONFIG_FILES = ("/",)
+"""The skipped paths of a request that is done, except for ConfigFiles that the store does not have yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class Baseline:
+    """What this node had before a restore. The files and the store reach it independently of each other."""
+
+    stamp: str = ""
+    """The ID of the last restore that its replica had received."""
+    generations: Mapping[str, int] = field(default_factory=dict)
+    """The generation of each ConfigFile that the restore replaces."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +52,11 @@ class Requests:
     """The oldest comes first. A cancelled restore must not displace one that is still on its way to this replica."""
 
     items: tuple[SoftwareRequest, ...] = ()
+    baselines: Mapping[str, Baseline] = field(default_factory=dict)
+    """By the ID of the restore."""
+
+    def find(self, restore_id: str) -> SoftwareRequest | None:
+        return next((item for item in reversed(self.items) if item.restore == restore_id), None)
 
 
 class Software:
@@ -55,38 +73,68 @@ class Software:
     def is_busy(self) -> bool:
         return self._lock.locked()
 
+    async def has_requests(self) -> bool:
+        return bool((await self._read()).items)
+
     async def add(self, request: SoftwareRequest) -> None:
         request = replace(request, until=time.time() + DAMAGE_SECONDS)
         async with self._lock:
-            await self._context.write(_RECORD, Requests((*await self._read(), request)[-MAX_REQUESTS:]))
+            stored, generations = await self._read(), self._get_generations()
+            replaced = {name: generations[name] for name in request.config_files if name in generations}
+            baselines = {**stored.baselines, request.restore: Baseline(await self._read_stamp(), replaced)}
+            await self._write((*stored.items, request)[-MAX_REQUESTS:], baselines)
             self.may_have_requests, self._has_warned = True, False
 
-    async def restore(self, restore_id: str, epoch: int | None = None) -> bool:
-        """Carry out a request, if there is one. With the group's ``epoch``, that includes the shared ConfigFiles."""
+    async def restore(self, restore_id: str, epoch: int) -> None:
+        """Carry out a request, if there is one, as part of the restore on this node. That includes the ConfigFiles."""
         async with self._lock:
-            requests, group = await self._read(), self._context.name
-            self.may_have_requests = bool(requests)
-            if (request := next((item for item in reversed(requests) if item.restore == restore_id), None)) is None:
-                return False
-            report = await self._run(
-                kit_steps.repair(group, request.backup, [*request.skipped], dry_run=False, until=request.until)
-            )
-            self._entries = {restore_id: report.quarantine_entry}
-            if request.config_files and epoch is not None:
-                if self._context.agent.guard.has_leader:
+            stored = await self._read()
+            if (request := stored.find(restore_id)) is not None:
+                report = await self._repair(request)
+                if request.config_files and self._context.agent.guard.has_leader:
                     await self._restore_config_files(request, epoch)
-                elif report.config_files:
+                elif request.config_files and report.config_files:
                     raise Refused(
                         msg("local_operation.needs_majority", "this requires a majority; run 'hasys recover'")
                     )
-            later = tuple(item for item in requests[requests.index(request) :] if item.restore != restore_id)
-            await self._context.write(_RECORD, Requests(later) if later else None)
-            return True
+                await self._complete(stored, request)
+
+    async def follow(self, restore_id: str, epoch: int | None = None) -> bool:
+        """Carry out the request for a restore that another node has finished, and return whether that changed anything.
+
+        If the store has not received the restored ConfigFiles, a start with the group's ``epoch`` restores them.
+        """
+        async with self._lock:
+            stored = await self._read()
+            self.may_have_requests = bool(stored.items)
+            if (request := stored.find(restore_id)) is None:
+                return False
+            if has_work := request.skipped != _ONLY_CONFIG_FILES:
+                await self._repair(request)
+            changed = self._find_changed_config_files(stored, request)
+            missing = tuple(sorted(name for name, has_changed in changed.items() if not has_changed))
+            rest = replace(request, skipped=_ONLY_CONFIG_FILES, config_files=missing) if missing else None
+            if rest is not None and epoch is not None and self._context.agent.guard.has_leader:
+                await self._restore_config_files(rest, epoch)
+                has_work, rest = True, None
+            if rest != request:
+                await self._complete(stored, request, rest)
+            return has_work
+
+    async def find_config_files_ahead(self, stamp: str) -> list[str]:
+        """Return the ConfigFiles that a restore has replaced, whose files the replica with this stamp lacks."""
+        status, stored = self._context.status, await self._read()
+        if not stored.items or not (status.unfinished or status.phase in ("Replacing", "Restored")):
+            return []
+        request = stored.items[-1]
+        is_behind = request.restore != stamp == stored.baselines.get(request.restore, Baseline()).stamp
+        changed = self._find_changed_config_files(stored, request)
+        return sorted(name for name, has_changed in changed.items() if has_changed and is_behind)
 
     async def finish(self, restore_id: str) -> str:
         """Return the quarantine entry once this node has restored the software."""
         await self._follow_replica()
-        if any(request.restore == restore_id for request in await self._read()):
+        if (request := (await self._read()).find(restore_id)) is not None and request.skipped != _ONLY_CONFIG_FILES:
             raise Refused(msg("software_restore.replica_behind", "its replica has not received the restored data"))
         return self._entries.get(restore_id, "")
 
@@ -101,15 +149,46 @@ class Software:
             self._has_warned = True
 
     async def _follow_replica(self) -> None:
+        await self.follow(await self._read_stamp() if await self.has_requests() else "")
+
+    async def _read_stamp(self) -> str:
         restored = ""
-        for path in self._context.copies().paths if await self._read() else ():
+        for path in self._context.copies().paths:
             with suppress(OSError):  # The replica reports its own faults.
                 stamp = await self._context.in_thread(run_uncovered, path, partial(read_stamp, path))
                 restored = restored or stamp.restore
-        await self.restore(restored)
+        return restored
 
-    async def _read(self) -> tuple[SoftwareRequest, ...]:
-        return (await self._context.read(_RECORD, Requests) or Requests()).items
+    async def _repair(self, request: SoftwareRequest) -> kit_steps.RepairReport:
+        report = await self._run(
+            kit_steps.repair(self._context.name, request.backup, [*request.skipped], dry_run=False, until=request.until)
+        )
+        self._entries = {request.restore: report.quarantine_entry}
+        return report
+
+    async def _complete(self, stored: Requests, request: SoftwareRequest, rest: SoftwareRequest | None = None) -> None:
+        """Remove a request and the earlier ones. The later ones must also undo what this one has just changed."""
+        until = time.time() + DAMAGE_SECONDS
+        later = [item for item in stored.items[stored.items.index(request) :] if item.restore != request.restore]
+        baselines = {key: replace(baseline, stamp=request.restore) for key, baseline in stored.baselines.items()}
+        kept = [rest] if rest is not None else []
+        await self._write([*kept, *(replace(item, until=until) for item in later)], baselines)
+
+    def _get_generations(self) -> dict[str, int]:
+        resources = self._context.agent.cache.resources(self._context.name)
+        return {name: item.metadata.generation for name, item in resources.items() if isinstance(item, pb.ConfigFile)}
+
+    def _find_changed_config_files(self, stored: Requests, request: SoftwareRequest) -> dict[str, bool]:
+        """Return whether each ConfigFile that the restore replaces has changed since the request."""
+        before, now = stored.baselines.get(request.restore, Baseline()).generations, self._get_generations()
+        return {name: now[name] != generation for name, generation in before.items() if name in now}
+
+    async def _read(self) -> Requests:
+        return await self._context.read(_RECORD, Requests) or Requests()
+
+    async def _write(self, items: Sequence[SoftwareRequest], baselines: Mapping[str, Baseline]) -> None:
+        kept = {item.restore: baselines[item.restore] for item in items if item.restore in baselines}
+        await self._context.write(_RECORD, Requests(tuple(items), kept) if items else None)
 
     async def _restore_config_files(self, request: SoftwareRequest, epoch: int) -> None:
         group = self._context.name

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import kit_steps, restore_steps
@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 _NO_TAKEOVER = msg(
     "data_restore.no_takeover",
     "if it takes over during the restore, the service stays down until it can read the backup",
+)
+_EARLIER_RESTORE = msg(
+    "software_restore.earlier_restore", "revert the changes of an earlier restore, which this node may still receive"
 )
 
 
@@ -69,7 +72,10 @@ async def plan_software(cluster: Client, subject: Subject, snapshot: str, skippe
         reason = msg("software_restore.unreachable", "it is not reachable")
         try:
             if node in subject.reachable:
-                return await call_step(cluster, node, kit_steps.repair(group, snapshot, [*skipped], dry_run=True))
+                # In this order, the changes of an earlier restore are either announced or seen.
+                is_behind = (await call_step(cluster, node, restore_steps.read_outcome(group))).awaits_software
+                report = await call_step(cluster, node, kit_steps.repair(group, snapshot, [*skipped], dry_run=True))
+                return replace(report, steps=(*report.steps, _EARLIER_RESTORE)) if is_behind else report
         except CallError as error:
             reason = error.reason
         warning = msg(

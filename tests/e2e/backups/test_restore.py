@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from hasys.config import LEASE_PORT
 from hasys.lab.cluster import CommandFailed, application_manifest, group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
@@ -307,6 +308,35 @@ def test_site_whose_last_batch_fell_inside_a_restore_finishes_it() -> None:
         config = str(cluster.folder / "dr1" / "node.yaml")
         result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
         assert not result.returncode, result.stderr
+        site.expect_start("good")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(600)
+def test_site_with_only_the_restored_settings_starts_after_another_restore() -> None:
+    with lab_or_skip() as lab:
+        site = Site(cluster := start_two_sites(lab), group_manifest("shop", SHOP_PRIORITIES), has_settings=True)
+        site.set_settings("evil")
+        site.write("evil")
+        remote, last_page = cluster.machine("dr1"), site.replica("dr1") / f"page{FILES - 1:03}"
+        until(lambda: read_or_empty(last_page) == b"evil", 90, "the site to receive the files")
+        rules = "; ".join(f"tcp {side} {LEASE_PORT} drop" for side in ("sport", "dport"))
+        remote.run("nft", f"table ip cut {{ chain in {{ type filter hook input priority 0; {rules}; }}; }}")
+        site.restore("--backup", site.good, "--yes")
+        for name in reversed(PRIMARY_SITE_MEMBERS):
+            lab.power_off(name)
+        site.forget_starts()
+        config = str(cluster.folder / "dr1" / "node.yaml")
+        cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
+        until(
+            lambda: has_message(
+                cluster.on_node("dr1", "events", "-o", "json").stdout, "data_restore.config_file_restored"
+            ),
+            90,
+            "the refusal",
+        )
+        assert not site.starts()
+        remote.run(*cluster.command("data", "restore", "shop", "--backup", site.good, "--yes"), timeout=180)
         site.expect_start("good")
 
 

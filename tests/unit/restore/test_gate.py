@@ -32,7 +32,7 @@ async def test_request_applies_only_to_the_next_start(
     context = Mock(
         group=pb.Group(status={"assignment": {"epoch": 5}}), status=pb.RestoreStatus(), write=AsyncMock(), job=None
     )
-    context.in_thread = AsyncMock(return_value=([None], []))
+    context.in_thread, context.read = AsyncMock(return_value=([None], [])), AsyncMock(return_value=None)
     context.agent.cache.resources.return_value = RESOURCES
     gate = Gate(context)
     assert not gate.list_held(is_checked=False), "a group without backups starts in its own order"

@@ -48,6 +48,7 @@ async def test_software_follows_the_replica_and_is_restored_once(monkeypatch: py
         in_thread=AsyncMock(return_value=Stamp()),
         copies=lambda: Mock(paths=["/srv"]),
     )
+    context.agent.cache.resources.return_value = {}
     monkeypatch.setattr(Software, "_run", run := AsyncMock(side_effect=Refused("unreachable")))
     for restore_id in ("a", "a", "cancelled"):
         await Software(context).add(SoftwareRequest(restore_id, f"backup of {restore_id}"))
@@ -61,11 +62,11 @@ async def test_software_follows_the_replica_and_is_restored_once(monkeypatch: py
         await software.catch_up()
     context.record_event.assert_called_once()
     with pytest.raises(Refused, match="unreachable"):  # The gate makes this call.
-        await software.restore("a")
+        await software.follow("a")
 
     run.side_effect = [RepairReport(quarantine_entry="entry")]
     assert await software.finish("a") == "entry"
-    assert not await software.restore("a")
+    assert not await software.follow("a")
     assert {call.args[0].arguments["snapshot"] for call in run.await_args_list} == {"backup of a"}
 
 
