@@ -131,6 +131,10 @@ class ArchiveMonitor:
         self.obstacle = error or ("" if is_enabled else _restart_message(self._context))
         self._refresh_at = anyio.current_time() + delay
         role_loop.report_repository_problem(self._context, "repository", error)
+        # What looks like a copy can be production on new hardware, whose archiver then has no command that could fail.
+        if state.set_warning("withheld", error if self._is_withheld else ""):
+            reason = "WalArchiveFailing" if self._is_withheld else "WalArchiveResumed"
+            self._context.record_event(reason, error if self._is_withheld else self._tool.spec.stanza)
         if not error and state.report.highest_timeline <= wal.timeline:
             role_loop.report_repository_usable(self._context)
 

@@ -177,12 +177,12 @@ async def test_a_clone_of_the_cluster_archives_only_after_a_take_over(monkeypatc
             await standby.start_standby()
             await env.wait_for_sync_standby(primary)
             await write_segments(primary, range(env.store.record.line * 10, env.store.record.line * 10 + 2))
-            warning = await repository.wait_for_event(primary, "BackupRepositoryUnusable")
+            warning = await repository.wait_for_event(primary, "WalArchiveFailing")
             assert has_message(warning, "postgresql_backup.copy")
             assert list_files(repository) == before
 
         await prepare_primary(first.replica.context, env.spec.backup, replace_archiving=False, take_over=True)
-        await repository.wait_until_archived()
+        await repository.wait_for_event(first, "WalArchiveResumed")
         for row in range(100, 130):
             await write_segments(first, range(row, row + 1))
             await repository.wait_until_archived()
