@@ -158,6 +158,7 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys data restore shop",
         "hasys data restore shop /srv/shop/prices.ods --time 09:00",
         "hasys data restore shop --undo",
+        "hasys data restore shop --quarantine ID",
         "hasys data restore --repository /mnt/backup --passphrase-file passphrase",
     ],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],

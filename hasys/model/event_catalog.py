@@ -598,14 +598,15 @@ _REASONS = (
         meaning="A resync had to replace files that only this replica had, for example after a split brain. The node "
         "quarantined them.",
         advice="On that node, run `hasys data quarantine list`, export the files that you need, then delete the "
-        "entry.",
+        "entry. If it also lists the whole directory, `hasys data restore GROUP --quarantine ID` puts that back.",
     ),
     EventReason(
         "WritesDiverged", C, "{resource}: the replica on {node} has diverged: {cause}",
         meaning="In a cluster of two nodes, this node acknowledged writes alone, and the group now continues with the "
         "other node's replica. The cause is a split brain or a forced failover. Clients no longer see those writes.",
-        advice="On that node, run `hasys data quarantine list`, and merge the data that you need. If no operator "
-        "forced a failover, find out why both nodes served.",
+        advice="On that node, run `hasys data quarantine list`, and merge the data that you need, or put all of it "
+        "back with `hasys data restore GROUP --quarantine ID`. If no operator forced a failover, find out why both "
+        "nodes served.",
     ),
     EventReason(
         "ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}",
@@ -617,8 +618,9 @@ _REASONS = (
     EventReason(
         "DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}",
         meaning="hasys took data out of use and could not prove that it exists elsewhere, so it kept the data.",
-        advice="On that node, run `hasys data quarantine inspect ID`, recover what you need, then run `hasys data "
-        "quarantine delete ID`.",
+        advice="On that node, run `hasys data quarantine inspect ID`, and recover what you need. To put a whole "
+        "directory or database back into service, run `hasys data restore GROUP --quarantine ID`. Then run "
+        "`hasys data quarantine delete ID`.",
     ),
     EventReason(
         "CommitUnconfirmed", W, "{resource} on {node} has visible commits that are not replicated: {cause}",
@@ -631,8 +633,8 @@ _REASONS = (
         meaning="An operator ran `hasys failover --force --accept-loss`, or a promotable instance still lagged when "
         "its group had to move. Writes that only the lost replica had are now missing.",
         advice="When the lost node returns, hasys quarantines its PostgreSQL data and resyncs it; `hasys data "
-        "quarantine list` on that node shows the entry. For a replicated volume, run `hasys data volume "
-        "resolve`.",
+        "quarantine list` on that node shows the entry, and `hasys data restore GROUP --quarantine ID` puts it back. "
+        "For a replicated volume, run `hasys data volume resolve`.",
     ),
     EventReason(
         "BackupCompleted", N, "{resource} on {node} completed a backup: {cause}",
@@ -690,13 +692,14 @@ _REASONS = (
         "AsynchronousFailover", W, "{resource} on {node} took over from an asynchronous primary: {cause}",
         meaning="In asynchronous mode, a failover loses the commits that had not reached a standby.",
         advice="When the former primary returns, hasys quarantines its data if it has such commits; `hasys data "
-        "quarantine list` on that node shows the entry. Among promotable resources, only Redis and MySQL "
-        "get one, if there is ample space.",
+        "quarantine list` on that node shows the entry, and `hasys data restore GROUP --quarantine ID` puts a "
+        "database back. Among promotable resources, only Redis and MySQL get one, if there is ample space.",
     ),
     EventReason(
         "DataRestored", W, "the directories of {group} were restored on {node}: {cause}",
         meaning="An administrator replaced the group's data with `hasys data restore`.",
-        advice="Check the restored data. The previous data stays in the quarantine until you delete it.",
+        advice="Check the restored data. The previous data stays in the quarantine until you delete it, and "
+        "`hasys data restore GROUP --quarantine ID` puts it back.",
     ),
     EventReason(
         "FilesRestored", N, "files of {group} were restored on {node}: {cause}",
@@ -708,9 +711,10 @@ _REASONS = (
         advice="Correct the fault that the message names. If the group runs with its previous data, restore it again.",
     ),
     EventReason(
-        "DatabaseRestored", W, "{resource} on {node} was restored from a backup: {cause}",
-        meaning="An administrator replaced the database with `hasys postgresql restore`. The other replicas follow.",
-        advice="Check the restored data. The previous data stays in the quarantine until you delete it.",
+        "DatabaseRestored", W, "{resource} on {node} was restored: {cause}",
+        meaning="An administrator replaced the database with a backup or quarantined data. The other replicas follow.",
+        advice="Check the restored data. The previous data stays in the quarantine until you delete it, and "
+        "`hasys data restore GROUP --quarantine ID` puts it back.",
     ),
     EventReason(
         "RestoreAbandoned", W, "the restore of {resource} on {node} was abandoned: {cause}",
@@ -1006,8 +1010,8 @@ _REASONS = (
         "forced a failover, or both nodes reached the router but not each other. One node stops the group, and its "
         "replicated data goes to the quarantine.",
         advice="On the node that stopped the group, run `hasys data quarantine list`, and merge the data that you "
-        "need. Then check for filters between the nodes, a second router with the same MAC address, or a "
-        "restored snapshot.",
+        "need, or put all of it back with `hasys data restore GROUP --quarantine ID`. Then check for filters between "
+        "the nodes, a second router with the same MAC address, or a restored snapshot.",
     ),
     EventReason(
         "NodeFencedItself", W, "{node} fenced itself: {cause}",

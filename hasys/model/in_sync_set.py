@@ -186,6 +186,12 @@ class ReplicaMetadata:
         copies = self.copies
         return copies.kept and copies.writer == node and other not in copies.members and not self.joining
 
+    def has_served_without(self, node: str, primary: CopySet) -> bool:
+        """Return whether this replica, on ``node``, has been the primary without the writer of the set ``primary``."""
+        copies = self.copies
+        was_alone = copies.writer == node and primary.writer not in copies.members and not self.joining
+        return was_alone and (copies.kept or self.line != primary.line)
+
     def is_in_sync(self, node: str, incarnation: str, record: CopySet) -> bool:
         """Return whether the group may start from this replica without consulting another node."""
         return node in self.newest_in_sync_set(record).in_sync_nodes({node: incarnation}) and not self.joining

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from hasys.model.coded_messages import msg
 
@@ -29,6 +29,8 @@ class RecoveryTarget:
     """The label of the backup to start from, or "" for the newest one that leads to the target."""
     timeline: int = 0
     """The timeline to follow, or 0 for the one that was current at the target."""
+    entry: str = field(default="", metadata={"omit_empty": True})
+    """The quarantine entry that is restored instead of a backup. ``time`` is then that of its last commit."""
 
     @property
     def is_latest(self) -> bool:

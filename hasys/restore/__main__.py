@@ -1,4 +1,4 @@
-"""The helper process of a restore. It reads one ``Call`` from its input, and writes a ``Reply``."""
+"""The helper process of a restore. It reads a ``Call`` or a ``WholeCopyRequest``, and writes a ``Reply``."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ from pathlib import Path
 from typing import get_type_hints
 
 from hasys.directories.clone.location import DIRECTORY_FLAGS, run_uncovered
+from hasys.directories.storage.whole_copy import WholeCopyRequest
 from hasys.drill.namespaces import set_parent_death_signal
 from hasys.model.coded_messages import concat
+from hasys.model.data_restore import Source
 from hasys.model.errors import HasysError
 from hasys.model.output_decoding import decode_output
-from hasys.restore.records import Call, Reply
+from hasys.restore.records import STATE_DIR, Call, Layout, Reply
 from hasys.restore.workspace import Workspace
 from hasys.util import dataclass_json
 from hasys.util.files import lock_directory, replace_file
@@ -32,7 +34,8 @@ def execute(call: Call) -> object:
     @lru_cache(1)
     def report(percent: int) -> None:
         with suppress(OSError):
-            replace_file(Path(layout.progress_file), str(percent).encode(), durable=False)
+            if layout.progress_file:
+                replace_file(Path(layout.progress_file), str(percent).encode(), durable=False)
 
     with ExitStack() as stack:
         Path(layout.state_dir).mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -44,9 +47,19 @@ def execute(call: Call) -> object:
         return method(*(dataclass_json.decode(hint, text.encode()) for hint, text in arguments))
 
 
+def _read_call() -> Call:
+    request: Call | WholeCopyRequest = dataclass_json.decode(Call | WholeCopyRequest, sys.stdin.buffer.read())
+    if isinstance(request, Call):
+        return request
+    state_dir, index = f"{request.data_dir}/{STATE_DIR}/{request.group}", f"{request.data_dir}/quarantine"
+    source = dataclass_json.encode(Source(node=request.node, copy=request.name)).decode()
+    layout = Layout(request.group, request.directories, state_dir, index, "")
+    return Call(layout, Workspace.keep_diverged.__name__, (source,), request.parent)
+
+
 def main() -> None:
     set_parent_death_signal(signal.SIGKILL)
-    call: Call = dataclass_json.decode(Call, sys.stdin.buffer.read())
+    call = _read_call()
     if os.getppid() != call.parent:
         sys.exit(1)
     os.nice(max(0, -os.nice(0)))
@@ -62,6 +75,8 @@ def main() -> None:
     except OSError as error:
         name = decode_output(os.fsencode(error.filename))[-500:] if isinstance(error.filename, str) else ""
         reply = Reply(error=concat(name, ": ", error.strerror) if name else str(error))
+    if reply.error and call.method == Workspace.keep_diverged.__name__:  # The worker reads only the exit status.
+        sys.exit(reply.error)
     sys.stdout.buffer.write(dataclass_json.encode(reply))
 
 

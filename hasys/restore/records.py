@@ -12,6 +12,8 @@ from hasys.util import dataclass_json, records
 from hasys.util.quarantine import Quarantine
 
 _Record = TypeVar("_Record")
+STATE_DIR = "restores"
+"""The directory with the records of each group, in the data directory of the node."""
 STAGED = "staged"
 """The name of the record of the staged copy. That of a kept copy is the ID of its restore."""
 

@@ -18,7 +18,7 @@ from typing import NoReturn
 
 from hasys.directories.clone.location import remove_backup_clone
 from hasys.directories.fs.removal import remove_tree
-from hasys.directories.paths import METADATA_DIR
+from hasys.directories.paths import METADATA_DIR, RESTORE_MARKER
 from hasys.linux.syscalls import call_libc
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
@@ -30,15 +30,20 @@ from hasys.model.protected_paths import is_within
 from hasys.restore.files import Overlay
 from hasys.restore.mirror import Mirror, concurrent_syncs, walk, weigh
 from hasys.restore.objects import opened
-from hasys.restore.records import STAGED, Copy, Layout, Tree, read_record, write_record
+from hasys.restore.records import STAGED, Copy, Layout, Tree, list_kept, read_record, write_record
 from hasys.util.altered_names import note_restore
 from hasys.util.files import sync_directory
 from hasys.util.quarantine import Origin, Quarantine, has_space
 from hasys.util.waiting import Attempts
 
 _STAGED_DIR, _PARTIAL_DIR, _KEPT_PREFIX = "restore-staged", "restore-previous", "kept-restore-"
+_WHOLE_PREFIX = "whole-"
 WATCH_SECONDS = 0.1
 _REASON = msg("data_restore.quarantine_reason", "'hasys data restore' replaced it")
+_DIVERGED_REASON = msg(
+    "quarantine_restore.diverged_reason",
+    "the whole directory before a resync, with the writes that this node had acknowledged alone",
+)
 
 
 class Workspace:
@@ -117,14 +122,45 @@ class Workspace:
 
     def keep(self, copy: Copy, previous: Source) -> None:
         """Copy all present data to the quarantine. The differences would not do: the service changes the rest."""
+        areas = self._place(*self._measure_needs(copy))
+        self._keep({path: f"{area}/{_PARTIAL_DIR}" for path, area in areas.items()}, previous, _KEPT_PREFIX, _REASON)
+
+    def keep_diverged(self, source: Source) -> None:
+        """Copy a replica that a resync is about to change, unless that would leave the resync short of space."""
+        if source.copy in list_kept(self._layout.state_dir, Quarantine(Path(self._layout.quarantine_dir))):
+            return
+        needed, changed = Counter[int](), 0.0
+        for path, root in self._underlying.items():
+            with opened(None, f"{root}/.") as directory:
+                if RESTORE_MARKER in os.listxattr(directory):
+                    raise Refused(msg("directory_clone.restoring", "a restore of {path} is unfinished", path=path))
+                times = (status.st_ctime for status in walk(directory, self._exclusion(path)))
+                changed = max(changed, os.fstat(directory).st_mtime, max(times, default=0.0))
+                device = os.fstat(directory).st_dev
+            needed[device] += 2 * _usage(root, self._exclusion(path))
+            _check_room_for_copy(path, root, needed[device])
+
+        def watch_disks(_percent: int) -> None:  # Other services may be writing to them.
+            for path, root in self._underlying.items():
+                _check_room_for_copy(path, root, 1)
+
+        watched = Workspace(self._layout, self._underlying, watch_disks)
+        # The worker deletes whatever an interruption leaves under such a name.
+        partials = {path: f"{path}/{METADATA_DIR}/gone-copy-{os.urandom(4).hex()}" for path in self._directories}
+        try:
+            watched._keep(partials, replace(source, time=changed), _WHOLE_PREFIX, _DIVERGED_REASON)
+        finally:
+            for partial in partials.values():
+                self._remove(partial)
+
+    def _keep(self, partials: Mapping[str, str], previous: Source, prefix: str, reason: str) -> None:
         trees = []
-        for path, area in self._place(*self._measure_needs(copy)).items():
-            partial = f"{area}/{_PARTIAL_DIR}"
+        for path, partial in partials.items():
             with opened(None, f"{self._underlying[path]}/.") as source, opened(None, self._create(partial)) as target:
                 self._mirror(
                     path, source, target, self._exclusion(path), sum(map(weigh, walk(source, self._exclusion(path))))
                 )
-            tree = Tree(path, self._quarantine(path, partial), self._directories[path].exclude)
+            tree = Tree(path, self._quarantine(path, partial, prefix, reason), self._directories[path].exclude)
             trees.append(replace(tree, weight=self._weigh(tree)))
         write_record(self._layout.state_dir, previous.copy, Copy(tuple(trees), previous))
 
@@ -242,11 +278,11 @@ class Workspace:
             )
         )
 
-    def _quarantine(self, path: str, partial: str) -> str:
+    def _quarantine(self, path: str, partial: str, prefix: str = _KEPT_PREFIX, reason: str = _REASON) -> str:
         """Turn a finished copy into a durable entry of the quarantine, and return its location."""
-        location = f"{os.path.dirname(partial)}/{_KEPT_PREFIX}{os.urandom(4).hex()}"
+        location = f"{os.path.dirname(partial)}/{prefix}{os.urandom(4).hex()}"
         self._sync(partial)
-        origin = Origin("ReplicatedDirectory", self._layout.group, self._directories[path].name, path, _REASON)
+        origin = Origin("ReplicatedDirectory", self._layout.group, self._directories[path].name, path, reason)
         Quarantine(Path(self._layout.quarantine_dir)).register(
             origin, Path(location), path if is_within(location, path) else ""
         )
@@ -301,6 +337,12 @@ def not_in_backup_error(group: str, path: str) -> NotFound:
             group=group,
         )
     )
+
+
+def _check_room_for_copy(path: str, root: str, size: int) -> None:
+    inodes = os.statvfs(root)
+    if not has_space(Path(root), size) or inodes.f_favail < inodes.f_files // 100:
+        raise Refused(msg("quarantine_restore.no_room", "the disk of {path} has no room for a copy", path=path))
 
 
 def _usage(directory: Path | str, exclusion: Exclusion = None) -> int:

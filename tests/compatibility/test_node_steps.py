@@ -45,6 +45,7 @@ LATER_STEPS: set[object] = {
     group_steps.cancel_drill,
     group_steps.inspect_in_drill,
     group_steps.skip_quarantine,
+    pg.inspect_entry,
     pg.repair_settings,
     volume_steps.stage,
     volume_steps.stage_part,

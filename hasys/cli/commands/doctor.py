@@ -268,7 +268,8 @@ def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
             detail,
             msg(
                 "cli_doctor.clear_quarantine",
-                "recover what you need and delete the rest; see 'hasys data quarantine list'",
+                "recover what you need and delete the rest; see 'hasys data quarantine list'; "
+                "'hasys data restore GROUP --quarantine ID' puts an entry back into service",
             ),
         )
 

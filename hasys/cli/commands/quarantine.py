@@ -78,6 +78,7 @@ def list_entries(output: str, config: Path | None) -> None:
                 for info in described
             ],
         )
+        echo(_advise_put_back("GROUP", "ID"), err=True)
     else:
         print_message(msg("cli_quarantine.empty", "this node has no quarantined data"))
 
@@ -149,6 +150,8 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
         print_table(("FILE", "SIZE", "MODIFIED"), rows)
     if len(files) > limit:
         print_message(msg("cli_quarantine.more_files", "more files follow; raise --limit to see them"))
+    if described["state"] == COMPLETE:
+        echo(_advise_put_back(entry.origin.group, entry.id), err=True)
 
 
 @quarantine.command()
@@ -184,6 +187,15 @@ def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
         with expose_entry_data_path(entry) as data:
             index.delete(entry, data)
         print_message(msg("cli_quarantine.deleted", "entry {id} was deleted", id=entry.id))
+
+
+def _advise_put_back(group: str, entry_id: str) -> str:
+    return msg(
+        "cli_quarantine.put_back",
+        "to put a whole directory or database back into service, run 'hasys data restore {group} --quarantine {id}'",
+        group=group,
+        id=entry_id,
+    )
 
 
 def _entry_json(entry: QuarantineEntry) -> dict[str, Any]:

@@ -71,7 +71,8 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
     echo(
         msg(
             "cli_replica.rebuilt",
-            "the replica of {group} on {node} is rebuilt; 'hasys data quarantine list' on {node} shows its old data",
+            "the replica of {group} on {node} is rebuilt; 'hasys data quarantine list' on {node} shows its old data, "
+            "and 'hasys data restore {group} --quarantine ID' puts a whole database back",
             group=group,
             node=node,
         )

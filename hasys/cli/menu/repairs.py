@@ -68,7 +68,7 @@ def find_repairs(situation: Situation) -> list[Repair]:
     if situation.quarantined:
         label = msg(
             "menu.repair_quarantine",
-            "{node} has quarantined data: list it (to export or delete it, see 'hasys help split-brain')",
+            "{node} has quarantined data: list it (to restore or delete it, see 'hasys help split-brain')",
             node=situation.node,
         )
         repairs.append(Repair(label, ("quarantine", "list")))

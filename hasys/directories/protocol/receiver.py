@@ -39,6 +39,8 @@ class Receiver:
         self.lost_bits = LostBits()
         self.on_divergence: Callable[[str], None] = lambda _primary: None
         """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
+        self.keep_whole: Callable[[bool, Callback], None] = lambda _is_ahead, on_done: on_done()
+        """Called in each handshake, which waits for the callback. True means that a resync would discard writes."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None
         """Called before a primary is accepted, with the exclusions that it has announced. It may call :meth:`stop`."""
         self.prefetch: Callable[[Located | Written, Callback], bool] = lambda _message, _on_done: False

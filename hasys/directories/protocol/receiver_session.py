@@ -116,6 +116,7 @@ class SessionOwner(Protocol):
     lost_bits: LostBits
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
+    keep_whole: Callable[[bool, Callback], None]
     on_verification_state: Callable[[VerificationState], None]
     on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
 
@@ -513,6 +514,11 @@ class ReceiverSession:
         changes = tuple(log.records_since(common)) if common else ()
         if (changes or not common) and metadata.has_continued_without(self._replica.node, hello.in_sync_set.writer):
             self._diverged_from = hello.in_sync_set.writer
+        is_ahead = bool(changes or not common) and metadata.has_served_without(self._replica.node, hello.in_sync_set)
+        self._owner.keep_whole(is_ahead, self._pause_until_callback(partial(self._send_state, hello, common, changes)))
+
+    def _send_state(self, hello: Hello, common: bytes, changes: Sequence[IntentRecord]) -> None:
+        metadata = self._replica.metadata_store.metadata
         for records in chunk_records(changes if common else self._journal.announcement()):
             self.send(records)
         flags, primary = (

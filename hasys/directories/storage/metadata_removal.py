@@ -19,7 +19,7 @@ from hasys.model.errors import Refused
 from hasys.util.files import sync_directory
 from hasys.util.quarantine import Origin, Quarantine
 
-_DATA_PREFIXES = ("kept-", "aside")
+_DATA_PREFIXES = ("kept-", "whole-", "aside")
 """The entries that hold the user's files: the backups of resyncs, and the files that an unfinished resync displaced."""
 _REASON = msg(
     "directory_replica.quarantine_reason", "a resync replaced files that hasys could not prove to exist on another node"

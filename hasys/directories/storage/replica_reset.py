@@ -20,7 +20,7 @@ from hasys.util.files import sync_directory
 from hasys.util.quarantine import Origin, Quarantine
 
 _REASON = msg("replica_rebuild.metadata_reason", "a rebuild replaced the unusable metadata of the replica")
-_REUSABLE_PREFIXES = ("kept-", "gone-", "aside", "spare", "snapshot", "drill")
+_REUSABLE_PREFIXES = ("kept-", "whole-", "gone-", "aside", "spare", "snapshot", "drill")
 """The entries of the metadata directory that hold files, which the next resync handles as usual, or clones."""
 
 

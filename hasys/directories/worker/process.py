@@ -33,6 +33,7 @@ from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
 from hasys.directories.storage.sole_writer_tracking import InspectionResult
 from hasys.directories.storage.spool_file import SpoolFile
+from hasys.directories.storage.whole_copy import WholeCopy
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
 from hasys.directories.worker.clone_server import CloneServer
 from hasys.directories.worker.exclusion_overrides import (
@@ -83,6 +84,7 @@ class Worker:
         self._receiver: Receiver | None = None
         self._background: ReceiverBackground | None = None
         self._clones: CloneServer | None = None
+        self._whole_copy = WholeCopy(self._loop, self._report_no_whole_copy)
         self._is_batch_step_scheduled = False
         self._primary: PrimaryRole | None = None
         self._queue_limiter: DiskQueueLimiter | None = None
@@ -262,6 +264,7 @@ class Worker:
             )
             if metadata is not None and metadata.modified and not metadata.joining:
                 error = error or _describe_modified_replica(opened.settings, self._finding)
+            error = error or self._whole_copy.describe()
             state = State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
             return state if self._deferred_start is None else replace(state, progress=self._work.count)
         in_sync_set, nodes = primary.status()
@@ -468,6 +471,7 @@ class Worker:
         self._receiver.on_backup = self._on_resync_backup_created
         self._receiver.on_verification_state = opened.verification_file.store
         self._receiver.on_divergence = self._report_divergence
+        self._receiver.keep_whole = partial(self._keep_whole, opened)
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
         for name, disk in opened.disks.items():
             disk.excluded_file_backup.on_created = partial(self._on_excluded_files_backed_up, name)
@@ -491,6 +495,14 @@ class Worker:
         if error:
             log(f"quarantined files are not indexed, or not separated from the replica, yet: {error}")
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._index_quarantined_backups)
+
+    def _keep_whole(self, opened: OpenReplica, is_ahead: bool, on_done: Callable[[], None]) -> None:
+        if is_ahead:
+            self._whole_copy.start(opened.settings, opened.metadata_file.metadata.copies)
+        self._whole_copy.call_when_idle(on_done)
+
+    def _report_no_whole_copy(self, problem: str) -> None:
+        self._agent.send(control_protocol.Event("WritesDiverged", problem))
 
     def _report_divergence(self, primary: str) -> None:
         self._agent.send(control_protocol.Event("WritesDiverged", describe_divergence(primary)))
@@ -615,6 +627,7 @@ class Worker:
         receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
         if self._exiting:  # The receiver's last change has failed the replica.
             return
+        self._whole_copy.cancel()
         receiver.back_up_staged_objects()
         opened.prepare_promotion()
         assert self._settings is not None
@@ -641,6 +654,7 @@ class Worker:
         if self._exiting:
             return
         self._exiting, self._exit_status = True, status
+        self._whole_copy.cancel()
         if reason:
             log(reason)
             self._agent.send(

@@ -31,7 +31,8 @@ def diagnose_sites(status: api.StatusResponse, request: Request, plan: Plan) -> 
     text = msg(
         "recover.site_loss",
         "All groups: what clients wrote on {names} since the split WILL BE MISSING from the service. Afterward, "
-        "'hasys data quarantine list' there shows what was kept. The groups on the side of {node} may restart once.",
+        "'hasys data quarantine list' there shows what was kept, and 'hasys data restore GROUP --quarantine ID' puts "
+        "it back. The groups on the side of {node} may restart once.",
         names=", ".join(losers),
         node=request.node,
     )

@@ -14,11 +14,13 @@ from hasys.backup.repository import Repository, open_repository
 from hasys.directories.control_protocol import Directory
 from hasys.model.data_restore import BEGUN, Marker, Source, no_backups_error
 from hasys.model.errors import HasysError, Refused
+from hasys.model.quarantined_data import EntrySummary
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.restores.copies import Copies
 from hasys.reconciler.restores.job import Job
 from hasys.reconciler.state_sender_base import RETRY_SECONDS
-from hasys.restore.records import Layout, list_kept, read_record, write_record
+from hasys.restore.entries import summarize_entries
+from hasys.restore.records import STATE_DIR, Layout, list_kept, read_record, write_record
 from hasys.restore.workspace import Workspace
 from hasys.v1 import objects_pb2 as pb
 
@@ -27,7 +29,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-STATE_DIR = "restores"
 LAST, ARMED = "last", "armed"
 """The names of the records of the last restore, and of one that waits for the restore of its database."""
 _Result = TypeVar("_Result")
@@ -91,6 +92,9 @@ class RestoreContext:
 
     async def list_kept(self) -> tuple[str, ...]:
         return await to_thread.run_sync(list_kept, self._state_dir, self.agent.quarantine, abandon_on_cancel=True)
+
+    async def list_entries(self) -> list[EntrySummary]:
+        return await self.in_thread(summarize_entries, self.agent.quarantine, self.name, self._state_dir)
 
     def _qualify(self, name: str) -> str:
         """Keep a later group of the same name from finding the record."""

@@ -81,7 +81,9 @@ class Gate:
 
     def list_held(self, *, is_checked: bool) -> Collection[str]:
         context, installation = self._context, self._installation
-        may_be_marked = context.group.spec.HasField("backup") or context.status.unfinished or self._armed
+        # A restore from the quarantine needs no backups. Its preparation has reported a phase.
+        has_restores = context.group.spec.HasField("backup") or context.status.phase
+        may_be_marked = has_restores or context.status.unfinished or self._armed
         if installation is None and (is_checked or not may_be_marked):
             return ()
         resources = context.agent.cache.resources(context.name)

@@ -32,11 +32,13 @@ from hasys.model.data_restore import (
 )
 from hasys.model.errors import HasysError, Refused
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.quarantined_data import EntrySummary
 from hasys.model.snapshots import UNDO
 from hasys.reconciler.backups.interfaces import BACKUPS
-from hasys.reconciler.restores.context import LAST, STATE_DIR, RestoreContext
+from hasys.reconciler.restores.context import LAST, RestoreContext
 from hasys.reconciler.restores.gate import POLL_SECONDS, PROGRESS_SECONDS, Gate
 from hasys.reconciler.restores.job import Job
+from hasys.restore.records import STATE_DIR
 from hasys.restore.workspace import Workspace
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
@@ -49,6 +51,7 @@ UNUSED_SECONDS = 3600.0
 """The time without a request after which prepared data is deleted."""
 STOP_WAIT_SECONDS = 10.0
 """The time that this agent may take to learn of a stop that the leader has confirmed."""
+_LISTED_ENTRIES = 12
 _FINAL_PHASES = ("", "Restored", "Failed", "Cancelled")
 _Result = TypeVar("_Result")
 
@@ -79,6 +82,7 @@ class RestoreService:
             restore_steps.restore_files: GroupRestores.restore_files,
             restore_steps.cancel: GroupRestores.cancel,
             restore_steps.read_outcome: GroupRestores.read_outcome,
+            restore_steps.list_entries: GroupRestores.list_entries,
         }
         return {step: partial(self._handle, method) for step, method in methods.items()}
 
@@ -208,6 +212,11 @@ class GroupRestores:
     async def read_outcome(self) -> Outcome:
         last, copies = await self._context.read(LAST, Marker), await self._context.list_kept()
         return Outcome(last, self._context.problem, copies, await self.gate.software.has_requests())
+
+    async def list_entries(self, ids: tuple[str, ...]) -> tuple[EntrySummary, ...]:
+        entries = await self._context.list_entries()
+        newest = [entry for entry in entries if entry.is_whole][-_LISTED_ENTRIES:]
+        return tuple(entry for entry in entries if entry.id in ids or entry in newest)
 
     async def _request(self, key: object, work: Callable[[], Awaitable[_Result]]) -> _Result | Progress:
         """Start the work unless an earlier request with the same key has, and wait a while for its result."""

@@ -76,7 +76,7 @@ class Stamps:
     def _list_databases(self) -> Iterator[ManagedReplica]:
         agent = self._context.agent
         for item in list(agent.cache.resources(self._context.name).values()):
-            if isinstance(item, pb.PostgreSQL) and item.spec.HasField("backup"):
+            if isinstance(item, pb.PostgreSQL):
                 yield agent.services[DATABASE_REPLICAS].get_or_create_replica(item)
 
     def _get_scope(self, database: ManagedReplica) -> str:

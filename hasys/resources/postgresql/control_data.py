@@ -28,6 +28,7 @@ PLACEHOLDER_REASON = "not used here"
 FIRST_USER_OID = 16384
 """Every object that is created after ``initdb`` has at least this OID."""
 _OPTIONS_FILE = "postmaster.opts"
+_PUT_BACK = re.compile(r"hasys_put_back\.(\d+)")
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 
 
@@ -273,6 +274,19 @@ def _set_options_writable(cluster: PostgresCluster, *, is_writable: bool) -> Non
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def record_put_back(cluster: PostgresCluster, highest_timeline: int) -> None:
+    """Note in data from the quarantine which timelines had been allocated before it returned.
+
+    Another server may have written different WAL under one of its timeline numbers, so a rewind would not be safe.
+    """
+    write_file(cluster.data / f"hasys_put_back.{highest_timeline}", "", cluster.user)
+
+
+def precedes_put_back(primary_files: Iterable[str], timeline: int) -> bool:
+    """Return whether a replica on ``timeline`` is older than a return of the primary's data from the quarantine."""
+    return any(timeline <= int(match[1]) for match in map(_PUT_BACK.fullmatch, primary_files) if match)
 
 
 def history_files(cluster: PostgresCluster) -> dict[int, Path]:

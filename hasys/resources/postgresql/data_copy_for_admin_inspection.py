@@ -16,6 +16,7 @@ from hasys.util.quarantine import can_link, copy_tree, disk_usage, link_tree
 
 PORT = 55432
 _REPLACED = ("postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf")
+_REMOVED = ("standby.signal", "recovery.signal", "tablespace_map")
 _SETTINGS = {
     "listen_addresses": "",
     "port": PORT,
@@ -69,6 +70,15 @@ def make_standalone(cluster: PostgresCluster, target: Path, timeline: int | None
     write_file(target / "README", text, cluster.user, 0o644)
 
 
+def restore_original_config(data: Path) -> None:
+    """Give a copy of a standalone data directory its own settings back. It has no signal file afterwards."""
+    for name in (*_REPLACED, *_REMOVED):
+        (data / name).unlink(missing_ok=True)
+        if name in _REPLACED and os.path.lexists(data / f"{name}.original"):
+            (data / f"{name}.original").rename(data / name)
+        (data / f"{name}.original").unlink(missing_ok=True)
+
+
 def source_directories(cluster: PostgresCluster) -> dict[str, Path]:
     """Return the directories of the cluster by their names in the result."""
     linked = {
@@ -88,7 +98,7 @@ def _wal_and_tablespace_links(data: Path) -> list[Path]:
 
 
 def _write_standalone_config(cluster: PostgresCluster, data: Path, timeline: int | None) -> None:
-    for name in (*_REPLACED, "standby.signal", "recovery.signal", "tablespace_map"):
+    for name in (*_REPLACED, *_REMOVED):
         if os.path.lexists(data / name):
             (data / name).rename(data / f"{name}.original")
     slots = len(list(data.glob("pg_replslot/*")))

@@ -25,7 +25,7 @@ from hasys.resources.postgresql.replication_decisions import was_promoted_outsid
 _SERVER_FILES = re.compile(
     rf"{SERVER_DIRECTORIES}|PG_VERSION|log|pg_log|postmaster\.(pid|opts)|(standby|recovery)\.signal"
     r"|backup_manifest|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf"
-    r"|hasys\.(crt|key|stanzas)|zz-hasys\.conf|pgsql_tmp\.hasys"
+    r"|hasys\.(crt|key|stanzas)|zz-hasys\.conf|pgsql_tmp\.hasys|hasys_put_back\.\d+"
 )
 """The top-level names that PostgreSQL and hasys create in a data directory."""
 _WAL_INSTRUCTIONS = """\
@@ -112,6 +112,8 @@ def has_timeline_conflict(
     """Return whether this replica and the upstream use one timeline number for different WAL."""
     local = divergence.local_history(cluster, control, marker, upstream)
     wrote_same_timeline = marker.note is ReplicaMarkerKind.PRIMARY and marker.line == upstream.timeline
+    if control_data.precedes_put_back(upstream.files, max(control.timeline, control.min_recovery_timeline)):
+        return True
     return wrote_same_timeline or (
         local is not None
         and divergence.reuses_timeline(local, divergence.history_spans(upstream.forks, upstream.timeline))

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.resources.postgresql import control_data, data_copy_for_admin_inspection, divergence
-from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.control_data import FIRST_USER_OID
 from hasys.resources.postgresql.divergence import WalSpan
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -38,6 +38,8 @@ _ATTRIBUTE_COUNT_MASK, _HAS_NULL, _HAS_VARIABLE_WIDTH, _LINE_POINTER_NORMAL = 0x
 _MAX_TOAST_CHUNKS = 1 << 23
 """More chunks than a value of 1 GB has, whatever the page size."""
 _FILES_PER_COMMAND = 500
+_NO_INDEX_SCANS = "".join(f"enable_{kind}scan = off\n" for kind in ("index", "indexonly", "bitmap"))
+"""The settings of a partial copy. They also identify one, so they must not change."""
 _WARNING = """\
 THIS COPY IS PARTIAL, because the disk had no room for a whole one. Never use it in place of the database.
 The tables below have only the pages that changed around the failover. These hold every row that the lost commits
@@ -83,8 +85,7 @@ class PartialCopy:
         text = _WARNING.format(tables="\n".join(tables)) + (target / "README").read_text()
         write_file(target / "README", text, self.cluster.user, 0o644)
         settings = target / "data" / "postgresql.conf"  # A scan of an index would not meet the invalid pages.
-        scans = "".join(f"enable_{kind}scan = off\n" for kind in ("index", "indexonly", "bitmap"))
-        write_file(settings, settings.read_text() + scans, self.cluster.user)
+        write_file(settings, settings.read_text() + _NO_INDEX_SCANS, self.cluster.user)
 
     def _copy_directory(self, source: Path, target: Path) -> None:
         target.mkdir()
@@ -112,6 +113,12 @@ class PartialCopy:
             writer.write(b"\xff" * self.page_size)
             writer.truncate(size)
         _copy_ownership(source, target)
+
+
+def is_partial(location: Path) -> bool:
+    """Return whether the copy in this entry lacks pages. Either sign suffices, because its reader may edit one."""
+    settings, readme = read_file(location / "data" / "postgresql.conf"), read_file(location / "README")
+    return _NO_INDEX_SCANS in settings or "zero_damaged_pages" in readme
 
 
 def plan(cluster: PostgresCluster, spans: Sequence[WalSpan], parent: Path) -> PartialCopy | None:

@@ -76,8 +76,10 @@ def replica_views(
                 why = with_rebuild_advice(why, group.metadata.name, node)
         elif not record.members:
             replica.state = "Unknown"
-        else:
-            replica.state = "Joining" if progress is not None and progress.joining else "Behind"
+        elif progress is not None and progress.joining:
+            replica.state = "Joining"
+        else:  # The replica knows better than the primary what delays its resync.
+            replica.state, why = "Behind", get_prose(report, "message")
         if progress is not None and node != record.writer:
             healthy = replica.state in ("InStep", "Following")
             why = why or ("" if healthy else get_prose(progress, "why")) or _owner_mismatch(primary, report)

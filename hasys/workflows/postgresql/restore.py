@@ -42,6 +42,8 @@ class Restore:
     node: str
     target: RecoveryTarget
     on_progress: Callable[[pb.PostgreSQLRestore], None] = lambda status: None
+    remedy: str = ""
+    """The command that repeats the restore, unless that is ``hasys postgresql restore``."""
 
     @property
     def group(self) -> str:
@@ -62,7 +64,7 @@ class Restore:
         """
         if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
             await self._check_still_complete(cluster, prepared, await self.prepare(cluster))
-        async with track_command(cluster, self.group, _REASON, self._format_command_line()) as tracked:
+        async with track_command(cluster, self.group, _REASON, self.remedy or self._format_command_line()) as tracked:
             return await self.replace_data(cluster, prepared, tracked)
 
     def _format_command_line(self) -> str:
@@ -70,7 +72,7 @@ class Restore:
         names = ("time", "lsn", "name", "backup", "timeline")
         options = [f"--{name}={value}" for name in names if (value := getattr(self.target, name))]
         options += ["--latest"] if self.target.is_latest else []
-        options += [] if _has_all_commits(self.database, self.node) else ["--accept-loss"]
+        options += [] if has_all_commits(self.database, self.node) else ["--accept-loss"]
         database = f"{self.group}/{self.database.resource.metadata.name}"
         return shlex.join(["hasys", "postgresql", "restore", database, *options, f"--on={self.node}"])
 
@@ -97,7 +99,7 @@ class Restore:
         is_started = bool(stopped.group.status.assignment.node) or stopped.record.epoch != previous.epoch
         start = (
             pb.OperationSpec(type=pb.OperationSpec.Start, node=self.node)
-            if is_started or _has_all_commits(stopped, self.node)
+            if is_started or has_all_commits(stopped, self.node)
             else pb.OperationSpec(type=pb.OperationSpec.Failover, node=self.node, force=True, accept_loss=True)
         )
         try:
@@ -213,7 +215,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
             )
         )
     preferred = [name for name in dict.fromkeys((record.primary, record.partner, *names)) if name in names]
-    eligible = [name for name in preferred if name in reachable and _has_all_commits(database, name)]
+    eligible = [name for name in preferred if name in reachable and has_all_commits(database, name)]
     node = requested or next(iter(eligible or [name for name in preferred if name in reachable]), preferred[0])
     if node not in reachable:
         raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
@@ -239,7 +241,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
     return node
 
 
-def _has_all_commits(database: Database, node: str) -> bool:
+def has_all_commits(database: Database, node: str) -> bool:
     record = database.record
     return ReplicaRecord(record.system, record.primary, partner=record.partner).can_serve(node)
 

@@ -127,7 +127,7 @@ class GroupRestore:
         self._on_progress(
             msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
         )
-        tracking, failure = track_command(cluster, self._group, COMMAND, self._format_command_line()), ""
+        tracking, failure = track_command(cluster, self._group, COMMAND, plan.remedy or self._format_command_line()), ""
         async with renewing_stop(cluster, self._group, COMMAND):
             if plan.database is not None and self._recovery is not None:
                 async with tracking as tracked:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from hasys.api.schema import group_backups
-from hasys.api.schema.kinds import Resource, unwrap_resource
+from hasys.api.schema.kinds import Resource, kind_name, resource_kind, unwrap_resource
 from hasys.api.schema.node_steps import restore_steps
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -52,6 +52,13 @@ class Subject:
     @property
     def databases(self) -> list[Database]:
         return [Database(self.group, item, self.level) for item in self.resources if isinstance(item, pb.PostgreSQL)]
+
+    @property
+    def data_names(self) -> list[str]:
+        """The paths of the directories, and ``Kind/name`` of every other resource with data."""
+        others = (item for item in self.resources if not isinstance(item, pb.ReplicatedDirectory))
+        with_data = (item for item in others if resource_kind(item).has_replicas or resource_kind(item).mount_point)
+        return [*self.paths, *(f"{kind_name(item)}/{item.metadata.name}" for item in with_data)]
 
     @property
     def active(self) -> str:
@@ -111,6 +118,8 @@ class Plan:
     warnings: tuple[str, ...] = ()
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     can_undo: bool = True
+    remedy: str = ""
+    """The command that repeats a restore from the quarantine."""
 
 
 async def load_subject(cluster: Client, name: str) -> Subject:

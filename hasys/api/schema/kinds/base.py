@@ -146,6 +146,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Return the path at which the resource is mounted on one node at a time."""
     is_backed_up: Callable[[ResourceT], bool] = lambda resource: False
     """Return whether the data of a resource with replicas or a mount point is backed up when its group is."""
+    describe_salvage: Callable[[str, str, str], str] | None = None
+    """Return the manual steps to the data in a quarantine entry, given its node, its ID and its location."""
     credential_files: Callable[[ResourceT], Iterable[str]] = lambda resource: ()
     """Return the paths of the keys and certificates that the spec names, with "" for an unset one."""
     used_groups: Callable[[ResourceT], Iterable[str]] = lambda resource: ()

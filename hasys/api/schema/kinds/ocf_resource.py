@@ -144,6 +144,17 @@ def _find_notes(resource: pb.OcfResource, group: pb.Group | None) -> Iterator[st
         )
 
 
+def _describe_salvage(node: str, entry_id: str, _location: str) -> str:
+    return msg(
+        "quarantine_restore.promotable",
+        "hasys cannot put the data of a promotable resource back; on {node}, run 'hasys data quarantine export "
+        "{id} /var/tmp/found', read that copy with a separate redis-server (--dir) or with mariadb-binlog, and repeat "
+        "the missing writes on the primary (see 'hasys help --manual ocf-promotable')",
+        node=node,
+        id=entry_id,
+    )
+
+
 KIND = ResourceKind[pb.OcfResource](
     name="OcfResource",
     field="ocf_resource",
@@ -151,6 +162,7 @@ KIND = ResourceKind[pb.OcfResource](
     aliases=("ocf",),
     message=pb.OcfResource,
     level=MIGRATION_LEVEL,
+    describe_salvage=_describe_salvage,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     find_notes=_find_notes,

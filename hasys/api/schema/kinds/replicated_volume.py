@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
+
+
+def _describe_salvage(node: str, _entry_id: str, location: str) -> str:
+    return msg(
+        "quarantine_restore.volume",
+        "hasys cannot put the image of a volume back; on {node}, run 'mount -o loop {path} /mnt', copy the files "
+        "that you need from /mnt into the volume on the Active, and run 'umount /mnt'",
+        node=node,
+        path=shell_word(location),
+    )
+
 
 KIND = ResourceKind[pb.ReplicatedVolume](
     name="ReplicatedVolume",
@@ -14,6 +26,7 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     aliases=("volume", "volumes", "drbd"),
     message=pb.ReplicatedVolume,
     level=2,
+    describe_salvage=_describe_salvage,
     check_in_state=lambda ref, volume, state: state.check_no_mount_conflict(ref, volume, "spec.mountPoint"),
     farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
     claims=lambda volume: {"device": volume.spec.device, "drbdResource": volume.spec.drbd_resource},

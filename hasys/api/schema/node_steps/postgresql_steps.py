@@ -136,6 +136,11 @@ def restore_commit(group: str, name: str, /, target: RecoveryTarget) -> Recovery
     """Commit the prepared restore of a stopped group. Return None if that is still running."""
 
 
+@step(f"{_PREFIX} inspect-entry", timeout=WAIT_SECONDS, in_agent=_IN_AGENT)
+def inspect_entry(group: str, name: str, /, entry: str) -> float:
+    """Return the time of the last commit in a quarantine entry, or fail if the entry cannot replace the database."""
+
+
 @step(f"{_PREFIX} restore-cancel", WORDS, timeout=WAIT_SECONDS, in_agent=_IN_AGENT)
 def restore_cancel(group: str, name: str, /) -> None:
     """Cancel a restore that is not being installed yet."""

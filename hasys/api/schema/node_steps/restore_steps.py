@@ -6,6 +6,7 @@ from hasys.api.schema.node_steps import backup_steps
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, InAgent, step
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import Marker, Outcome, Prepared, Progress, RestoredFiles, SoftwareRequest, Source
+from hasys.model.quarantined_data import EntrySummary
 
 _PREFIX = "data restore-step *"
 _IN_AGENT = InAgent(
@@ -53,3 +54,8 @@ def cancel(group: str, /) -> bool:
 @step(f"{_PREFIX} outcome", in_agent=_IN_AGENT)
 def read_outcome(group: str, /) -> Outcome:
     """Return what this node knows of the group's restores."""
+
+
+@step(f"{_PREFIX} entries", in_agent=_IN_AGENT)
+def list_entries(group: str, /, ids: tuple[str, ...]) -> tuple[EntrySummary, ...]:
+    """Return the group's quarantine entries with these IDs, and its newest ones with whole data, the oldest first."""

@@ -15,6 +15,7 @@ import click
 from hasys.api.schema.group_backups import owner_of
 from hasys.cli.cluster_connection import run_even_alone
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.data.put_back import put_back
 from hasys.cli.commands.data.repository import repository_options
 from hasys.cli.commands.postgresql.restore import restore as restore_database
 from hasys.cli.interrupts import multi_step
@@ -41,6 +42,10 @@ _REPOSITORY_CONFLICT = msg(
 _NEEDS_REPOSITORY = msg(
     "cli_data_restore.needs_repository",
     "--repository is required without GROUP, and with --address, --passphrase-file or --secret-file",
+)
+_QUARANTINE_CONFLICT = msg(
+    "cli_data_restore.quarantine_conflict",
+    "--quarantine restores the whole group, and allows only --node, --accept-loss, --dry-run and --yes",
 )
 _SKIP_CONFLICT = msg(
     "cli_data_restore.skip_conflict",
@@ -80,6 +85,8 @@ class _Options:
     metavar="DIR",
     help="Copy the files to this new directory, and change nothing else.",
 )
+@click.option("--quarantine", "entries", multiple=True, metavar="ID",
+              help="Put this quarantine entry back into service. Give it twice for files and a database.")  # fmt: skip
 @click.option("--undo", is_flag=True, help="Return to the data that the last restore of the whole group replaced.")
 @click.option("--cancel", is_flag=True, help="Cancel a restore that has not changed any data yet.")
 @renamed_option(
@@ -93,7 +100,7 @@ class _Options:
 )
 @click.option("--accept-loss", is_flag=True,
               help="Restore although no node with an in-sync replica is available. With --cancel, keep partly "
-                   "restored data.")  # fmt: skip
+                   "restored data. With --quarantine, accept a mixture with present data.")  # fmt: skip
 @click.option("--skip", multiple=True, metavar="PATH",
               help="Leave these settings or program files as they are. With /, restore only the data.")  # fmt: skip
 @repository_options
@@ -109,6 +116,7 @@ def restore(
     backup: str,
     latest: bool,
     out: str,
+    entries: tuple[str, ...],
     undo: bool,
     cancel: bool,
     node: str,
@@ -127,6 +135,8 @@ def restore(
     verified, and then the group is stopped and started with exactly that data. Whatever is replaced goes to the
     quarantine. Without --time, --backup or --latest, the command proposes a backup.
 
+    With --quarantine, the data comes from a node's quarantine instead, for example after a split brain.
+
     After the loss of every server, run it with --repository on a server of a new cluster. It brings back GROUP, or all
     groups, with their accounts, packages, settings and data.
     """
@@ -139,6 +149,8 @@ def restore(
                 "these options exclude each other; choose one backup, or only --undo or --cancel",
             )
         )
+    if entries and (options.has_choice or undo or cancel or paths or out or skip or repository):
+        raise click.UsageError(_QUARANTINE_CONFLICT)
     _refuse_empty_values((*paths, *skip))
     skipped = tuple(map(_absolute, skip))
     if repository:
@@ -161,6 +173,9 @@ def restore(
         _give_up(subject, options)
     elif cancel:
         _cancel(subject)
+    elif entries:
+        with _advising_on_interruption(subject.name):
+            put_back(subject, entries, node, accept_loss=accept_loss, dry_run=dry_run, yes=yes)
     elif "/" in group or (subject.databases and not subject.paths):
         _restore_database(group, options, undo=undo, wants_files=bool(paths or out))
     elif not subject.paths:

@@ -263,7 +263,7 @@ def _print_result(job: Restore, result: RecoveryResult, output: str, *, is_insta
             msg(
                 "cli_restore_database.restored",
                 "{group} is restored and runs on {node}; 'hasys data quarantine list' on {node} shows the previous "
-                "data",
+                "data, and 'hasys data restore {group} --quarantine ID' puts it back",
                 group=job.group,
                 node=job.node,
             )

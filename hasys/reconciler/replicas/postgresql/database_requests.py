@@ -56,6 +56,7 @@ def get_handlers(node: str, databases: PostgresReplicaManager) -> Handlers:
             on_replica(postgresql_steps.restart, _restart),
             on_replica(postgresql_steps.restore_prepare, _restore_prepare),
             on_replica(postgresql_steps.restore_commit, _restore_commit),
+            on_replica(postgresql_steps.inspect_entry, _inspect_entry),
             on_replica(postgresql_steps.restore_cancel, _restore_cancel),
             on_replica(postgresql_steps.upgrade, handle_upgrade_step),
         )
@@ -108,6 +109,10 @@ async def _restore_commit(replica: ManagedReplica, target: RecoveryTarget) -> Re
             msg("postgresql_restore.group_started", "{group} was started during the restore", group=replica.ref.group)
         )
     return await _wait_for_restore(replica, target, commits=True)
+
+
+async def _inspect_entry(replica: ManagedReplica, entry: str) -> float:
+    return await (await replica.get_replica()).restorer.inspect_entry(entry, replica.record)
 
 
 async def _restore_cancel(replica: ManagedReplica) -> None:

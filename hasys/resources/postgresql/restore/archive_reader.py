@@ -78,3 +78,14 @@ def read_first_time(cluster: PostgresCluster, segments: Sequence[Path], start: i
         return None
     match = _RECORD_TIME.search(result.stdout)
     return datetime.fromisoformat(match[1]).replace(tzinfo=UTC) if match else None
+
+
+def read_last_time(cluster: PostgresCluster, segment: Path) -> datetime | None:
+    """Return the time at which the last transaction in a segment ended, or None if that is unknown. The call blocks."""
+    argv = [*cluster.command("pg_waldump"), "-r", "Transaction", str(segment)]
+    try:
+        with commands.Process(argv, timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C", "TZ": "UTC"}) as dump:
+            latest = max((match[1] for match in map(_RECORD_TIME.search, dump.lines()) if match), default="")
+    except (FileNotFoundError, commands.CommandError):
+        return None
+    return datetime.fromisoformat(latest).replace(tzinfo=UTC) if latest else None

@@ -121,6 +121,8 @@ def _quarantine_previous_data(writer: QuarantineWriter, area: StagingArea, journ
         reason = msg(
             "postgresql_restore.quarantine_reason", "it was replaced by backup {label}", label=journal.result.backup
         )
+        if entry := journal.target.entry:
+            reason = msg("quarantine_restore.replaced_reason", "it was replaced by quarantine entry {id}", id=entry)
         writer.save_database_cluster(reason, link=True)
 
 

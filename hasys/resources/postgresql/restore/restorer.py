@@ -21,10 +21,11 @@ from hasys.model.database_replica_record import Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
 from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP, RecoveryResult, RecoveryTarget
 from hasys.resources.driver import TemporaryError
-from hasys.resources.postgresql.control_data import read_control
+from hasys.resources.postgresql.control_data import read_control, record_put_back
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore import installation
+from hasys.resources.postgresql.restore.quarantine_recovery import QuarantineRecovery, check_entry, read_last_change
 from hasys.resources.postgresql.restore.recovery import CurrentHistory, Recovery, recovery_paths
 from hasys.resources.postgresql.restore.recovery_server import ReplayState
 from hasys.resources.postgresql.restore.staging_area import RestoreJournal, RestorePhase, StagingArea
@@ -122,7 +123,7 @@ class Restorer:
 
         A repeated call for the end of the WAL replays what the database has written since.
         """
-        if target.time and datetime.fromisoformat(target.time) > datetime.now(UTC):
+        if target.time and not target.entry and datetime.fromisoformat(target.time) > datetime.now(UTC):
             raise Refused(msg("postgresql_restore.future", "{target} is in the future", target=target.time))
         async with self._lock:
             journal = await self._read_reversible_journal()
@@ -131,7 +132,8 @@ class Restorer:
             prepared = self._prepared
             if prepared is None or (prepared.target, prepared.epoch) != (target, record.epoch):
                 await self._discard()
-                recovery = Recovery(self._context, self._area, self._threads, self._report_progress)
+                kind = QuarantineRecovery if target.entry else Recovery
+                recovery = kind(self._context, self._area, self._threads, self._report_progress)
             elif target.is_latest:
                 recovery = prepared.recovery
             else:
@@ -163,11 +165,23 @@ class Restorer:
             result = await self._recover(prepared.recovery, target, record) if target.is_latest else prepared.result
             result = replace(result, archive_error=await prepared.recovery.archive_local_files())
             await self._threads.run(prepared.recovery.restore_auto_conf)
+            if target.entry:
+                staged = replace(self._context.cluster, data=self._area.data)
+                await self._threads.run(record_put_back, staged, max(record.number, result.highest_timeline))
             journal = RestoreJournal(RestorePhase.COMMITTED, target, result, record.epoch)
             await self._threads.run(self._area.write_journal, journal)
             self._prepared, self._committed_epoch = None, record.epoch
             self._report(pb.PostgreSQLRestore(state=RestorePhase.COMMITTED, backup=result.backup))
             return result
+
+    async def inspect_entry(self, entry_id: str, record: ReplicaRecord) -> float:
+        """Return the time of the last commit in a quarantine entry that can replace the database."""
+        writer, current = self._context.quarantine_writer, CurrentHistory(record.system, record.line)
+        try:
+            entry = await self._threads.run(check_entry, writer, entry_id, current)
+            return await self._threads.run(read_last_change, writer.cluster, entry)
+        except OSError as e:
+            raise Refused(str(e)) from None
 
     async def read_committed_target(self, record: ReplicaRecord) -> RecoveryTarget | None:
         """Return the target of the restore that the next start on this node will install, if there is one."""
@@ -202,12 +216,14 @@ class Restorer:
             acknowledged = await self._find_acknowledged_position(record)
             current = CurrentHistory(record.system, record.line, replaces_database=True, acknowledged=acknowledged)
             spec = self._context.get_spec().backup
-            is_read_only = spec.read_only or await self._threads.run(self._context.stanza_ownership.is_withheld, spec)
+            is_read_only = not target.entry and (
+                spec.read_only or await self._threads.run(self._context.stanza_ownership.is_withheld, spec)
+            )
             if is_read_only:  # This node's WAL does not continue the archive.
                 current = CurrentHistory()
             result = await recovery.run(target, current)
             await self._threads.run(self._context.stanza_ownership.forget_machines, self._area.data)
-            if is_read_only or await self._is_from_other_group(result, record):
+            if is_read_only or (not target.entry and await self._is_from_other_group(result, record)):
                 result = replace(result, is_copy=True, highest_timeline=result.highest_timeline + COPY_TIMELINE_JUMP)
             await self._threads.run(installation.check_can_install, self._context.quarantine_writer, self._area)
         except Exception:
@@ -297,6 +313,10 @@ class Restorer:
             timeline=result.timeline,
             lsn=result.lsn,
         )
+        if entry := journal.target.entry:
+            cause = msg(
+                "quarantine_restore.event", "quarantine entry {id}, of {time}", id=entry, time=journal.target.time
+            )
         context.record_event("DatabaseRestored", cause)
 
     async def discard_unused_data(self, store: ReplicaRecordStore) -> None:

@@ -1,0 +1,143 @@
+"""Test that one command puts the data of the losing server back into service, and that another returns from there."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Sequence
+
+import pytest
+
+from hasys.lab.shell import until
+from tests.support.lab.commands import CommandResult, run_hasys
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.gateway_services import WAIT_SECONDS, DatabaseService, DirectoryService, GatewayServices
+from tests.support.lab.replicated_directory import PATH, mount_node_disks
+from tests.support.messages import has_message, pattern
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
+
+_WAY_BACK = re.compile(pattern("cli_put_back.done", command=re.compile(r"hasys\s([^']+)")))
+_DATE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+")
+
+
+def run(pair: GatewayServices, node: str, *argv: str, feed: str = "") -> CommandResult:
+    context = ("--context", str(pair.cluster.client_settings))
+    return run_hasys(pair.cluster.machine(node), (*context, *argv), feed, 2 * WAIT_SECONDS)
+
+
+def check(pair: GatewayServices, node: str, *argv: str, feed: str = "") -> str:
+    result = run(pair, node, *argv, feed=feed)
+    assert result.status == 0, result.out + result.err
+    return result.out
+
+
+def shell(pair: GatewayServices, node: str, script: str) -> str:
+    return pair.cluster.machine(node).run("env", "-C", PATH, "sh", "-ec", script)
+
+
+def list_files(pair: GatewayServices, node: str) -> str:
+    """Return the names, modes and contents in the directory, apart from the journal that the client writes."""
+    return shell(pair, node, "{ find . -printf '%p %m\\n'; grep -r --exclude=journal '' .; } | sort")
+
+
+def config(pair: GatewayServices, node: str) -> tuple[str, str]:
+    return "--config", str(pair.cluster.folder / node / "node.yaml")
+
+
+def find_entries(pair: GatewayServices, node: str, location: str) -> list[str]:
+    entries = json.loads(check(pair, node, "data", "quarantine", "list", "-o", "json", *config(pair, node)))
+    return [entry["id"] for entry in entries if location in entry["location"]]
+
+
+def let_n2_replace_n1(pair: GatewayServices) -> tuple[list[set[int]], str]:
+    """Let n1 serve alone, and then n2 on its older data. Return the requests and the files that n1 had."""
+    lab = pair.lab
+    assert pair.settle() == ("n1", "n2")
+    shell(pair, "n1", "for name in edited renamed removed same; do echo both >$name; done; sync .")
+    lab.power_off("n2")
+    pair.wait_for_answers()
+    shell(pair, "n1", "echo n1 >edited; mkdir new; mv renamed new/; rm removed; chmod 600 same; sync . new *")
+    pair.wait_for_answers()
+    acknowledged, files = [service.acknowledged() for service in pair.services], list_files(pair, "n1")
+    lab.power_off("n1")
+    lab.power_on("n2")
+    recover = ("recover", *config(pair, "n2"), "--yes", "--accept-loss")
+    until(lambda: not run(pair, "n2", *recover).status, WAIT_SECONDS, "n2 to continue alone", every=1.0)
+    pair.wait_for_answers()
+    lab.power_on("n1")
+    assert pair.settle()[0] == "n2"
+    shell(pair, "n2", "echo later >same; echo n2 >added")
+    return acknowledged, files
+
+
+def put_back(pair: GatewayServices, group: str, entries: Sequence[str]) -> list[str]:
+    """Confirm the restore at its prompt, and return the arguments of the command that leads back."""
+    options = [word for entry in entries for word in ("--quarantine", entry)]
+    output = check(pair, "n2", "data", "restore", group, *options, feed="y\n")
+    assert has_message(output, "cli_put_back.part", time=_DATE), output
+    assert has_message(output, "cli_put_back.present", time=_DATE), output
+    way_back = _WAY_BACK.search(output)
+    assert way_back, output
+    return shlex.split(way_back[1])
+
+
+@pytest.mark.parametrize("returns", [False, pytest.param(True, marks=pytest.mark.deep)])
+def test_directory_and_database_of_the_losing_server_return_into_service(returns: bool) -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DirectoryService, DatabaseService])
+        of_n1, files_of_n1 = let_n2_replace_n1(pair)
+        assert all(numbers - service.stored("n2") for numbers, service in zip(of_n1, pair.services, strict=True))
+        of_n2, files_of_n2 = [service.stored("n2") for service in pair.services], list_files(pair, "n2")
+        (differences,), (whole,) = find_entries(pair, "n1", "/kept-"), find_entries(pair, "n1", "/whole-")
+
+        refusal = run(pair, "n2", "data", "restore", "shop", "--quarantine", differences, "--yes").err
+        assert has_message(refusal, "quarantine_restore.only_differences", node="n1")
+        assert whole in refusal
+        assert run(pair, "n2", "data", "restore", "shop", "--quarantine", whole, feed="n\n").status
+        assert list_files(pair, "n2") == files_of_n2
+
+        ways_back = [put_back(pair, "shop", [whole]), put_back(pair, "db", find_entries(pair, "n1", ".quarantine/"))]
+        assert list_files(pair, "n1") == files_of_n1
+        for service, kept, replaced in zip(pair.services, of_n1, of_n2, strict=True):
+            assert kept <= service.stored("n1")
+            assert replaced - service.stored("n1")
+        assert pair.settle() == ("n1", "n2")
+        pair.move_to("n2")
+        assert list_files(pair, "n2") == files_of_n1
+        assert all(numbers <= service.stored("n2") for numbers, service in zip(of_n1, pair.services, strict=True))
+
+        if returns:
+            for command in ways_back:
+                check(pair, "n1", *command, "--yes")
+            assert list_files(pair, "n1") == files_of_n2
+            assert all(numbers <= service.stored("n1") for numbers, service in zip(of_n2, pair.services, strict=True))
+            assert pair.settle() == ("n1", "n2")
+
+
+@pytest.mark.deep
+def test_files_and_database_of_one_group_return_only_together() -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DatabaseService])
+        (database,) = pair.services
+        mount_node_disks(pair.cluster)
+        header = "apiVersion: hasys/v1\nkind: ReplicatedDirectory\nmetadata: {name: data, group: db}\n"
+        pair.cluster.apply(f"{header}spec: {{path: {PATH}}}\n")
+        until(lambda: "fuse" in shell(pair, "n1", "stat -f -c %T ."), WAIT_SECONDS, "the directory to be mounted")
+        (of_n1,), files_of_n1 = let_n2_replace_n1(pair)
+        of_n2, files_of_n2 = database.stored("n2"), list_files(pair, "n2")
+        entries = find_entries(pair, "n1", "/whole-") + find_entries(pair, "n1", ".quarantine/")
+
+        for entry, other in (entries, entries[::-1]):
+            refusal = run(pair, "n2", "data", "restore", "db", "--quarantine", entry, "--yes").err
+            assert has_message(refusal, "quarantine_restore.mixture")
+            assert other in refusal
+
+        way_back = put_back(pair, "db", entries)
+        assert (list_files(pair, "n1"), of_n1 - database.stored("n1")) == (files_of_n1, set())
+        assert pair.settle() == ("n1", "n2")
+        pair.move_to("n2")
+        assert (list_files(pair, "n2"), of_n1 - database.stored("n2")) == (files_of_n1, set())
+        check(pair, "n1", *way_back, "--yes")
+        assert (list_files(pair, "n1"), of_n2 - database.stored("n1")) == (files_of_n2, set())
