@@ -3,6 +3,7 @@
 ``python -m tests.e2e.randomized.lifecycle [--minutes 10] [--seed 1] [--topology NAME] [--data KIND] [--steps A,B]``
 
 ``--lasting`` and ``--fault`` replace the steps with faults that stay, and compare hasys with an unclustered server.
+``--administrator`` replaces them with power failures, and an administrator who follows the advice of hasys.
 """
 
 from __future__ import annotations
@@ -14,12 +15,18 @@ from itertools import product
 from pathlib import Path
 
 from hasys.lab.shell import LabError
+from tests.e2e.randomized.lifecycle import administrator
 from tests.e2e.randomized.lifecycle.faults import FAULTS, TARGETS, parse_episode
 from tests.e2e.randomized.lifecycle.runner import run
 from tests.e2e.randomized.lifecycle.series import Series
 from tests.e2e.randomized.lifecycle.steps import STEPS
-from tests.e2e.randomized.lifecycle.topologies import EPISODE_TOPOLOGIES, STEP_TOPOLOGIES, TOPOLOGIES
-from tests.e2e.randomized.lifecycle.workloads import VARIANTS, WORKLOADS
+from tests.e2e.randomized.lifecycle.topologies import (
+    ADMINISTRATOR_TOPOLOGIES,
+    EPISODE_TOPOLOGIES,
+    STEP_TOPOLOGIES,
+    TOPOLOGIES,
+)
+from tests.e2e.randomized.lifecycle.workloads import VARIANTS, WORKLOADS, Cache
 from tests.e2e.randomized.lifecycle.world import running_world
 from tests.support.lab.mount_namespace import unshare_mounts
 
@@ -37,8 +44,17 @@ def _parse_options() -> argparse.Namespace:
         "--fault", action="append", default=[], metavar="NAME[:TARGET[+TARGET]][,...]",
         help=f"run these lasting faults first. Names: {', '.join(FAULTS)}. Targets: {', '.join(TARGETS)}",
     )  # fmt: skip
+    parser.add_argument(
+        "--administrator", action="store_true",
+        help="follow the advice of hasys. --steps then takes NAME[:MEMBER[+MEMBER]]. "
+        + "; ".join(f"{name}: {effect}" for name, effect in administrator.STEPS.items()),
+    )  # fmt: skip
     options = parser.parse_args()
     options.steps = [name for name in options.steps.split(",") if name]
+    if options.administrator:
+        return _check_administrator_options(parser, options)
+    if Cache.name in (options.data or ()):
+        parser.error("--data cache needs --administrator")
     options.lasting |= bool(options.fault)
     options.topology = options.topology or (EPISODE_TOPOLOGIES if options.lasting else STEP_TOPOLOGIES)
     options.data = options.data or (["postgresql", "directory"] if options.lasting else list(WORKLOADS))
@@ -56,6 +72,18 @@ def _parse_options() -> argparse.Namespace:
     return options
 
 
+def _check_administrator_options(parser: argparse.ArgumentParser, options: argparse.Namespace) -> argparse.Namespace:
+    options.topology = options.topology or ADMINISTRATOR_TOPOLOGIES
+    options.data = options.data or ["postgresql", "directory", Cache.name]
+    if unknown := {step.partition(":")[0] for step in options.steps} - set(administrator.STEPS):
+        parser.error(f"unknown steps: {', '.join(sorted(unknown))}")
+    if options.lasting or options.fault or any(TOPOLOGIES[name].has_dr_site for name in options.topology):
+        parser.error("--administrator cannot be combined with lasting faults or a DR site")
+    if {"disk", "promotable"} & set(options.data):
+        parser.error("--administrator needs data that is replicated synchronously")
+    return options
+
+
 def main() -> int:
     options, status = _parse_options(), 0
     script, names = options.steps or options.fault, options.topology
@@ -64,6 +92,16 @@ def main() -> int:
     for name in names:
         _log(f"topology {name}, seed {options.seed}")
         began, records = time.monotonic(), Path("out") / f"lifecycle-{name}-{options.seed}"
+        if options.administrator:
+            violations = administrator.run_administrator(
+                TOPOLOGIES[name], options.data, options.seed,
+                script=script, seconds=60 * minutes / len(names), records=records, log=_log,
+            )  # fmt: skip
+            for violation in violations:
+                data = " ".join(f"--data {kind}" for kind in options.data)
+                _log(f"  python -m {__package__} --administrator --topology {name} {data} {violation}")
+            status |= bool(violations)
+            continue
         if options.lasting:
             series = Series(TOPOLOGIES[name], options.data, options.seed, _log, options.skip)
             series.run(script, 60 * minutes / len(names), Path(f"{records}-{time.strftime('%H%M%S', time.gmtime())}"))

@@ -1,17 +1,22 @@
-"""The service of the file workloads: ``fileserver.py DIRECTORY PORT``.
+"""The service of the file workloads: ``fileserver.py DIRECTORY PORT [--cache]``.
 
 A client sends a number on a line, and gets it back once it is on disk. The line ``read`` returns all stored numbers.
 Numbers are spread over many files, so that most files are no longer written to and a resync does not pass over them.
+With ``--cache``, it keeps the numbers in memory and saves them when it is stopped, as Redis does by default.
 """
 
 from __future__ import annotations
 
 import os
+import signal
 import socketserver
 import sys
+import threading
 from pathlib import Path
 
 NUMBERS_PER_FILE = 100
+_cached: list[int] = []
+_cache_lock = threading.Lock()
 
 
 def stored_numbers(directory: Path) -> set[int]:
@@ -20,12 +25,12 @@ def stored_numbers(directory: Path) -> set[int]:
     return {int(line) for file in files for line in file.read_bytes().split(b"\n")[:-1] if line.isdigit()}
 
 
-def store(directory: Path, number: int) -> None:
-    """Append a number to its journal file, durably."""
-    file = directory / f"journal.{number // NUMBERS_PER_FILE}"
+def store(directory: Path, *numbers: int) -> None:
+    """Append numbers to the journal file of the first one, durably."""
+    file = directory / f"journal.{numbers[0] // NUMBERS_PER_FILE}"
     is_new = not file.exists()
     with file.open("ab", buffering=0) as journal:
-        journal.write(b"\n%d\n" % number)
+        journal.write(b"".join(b"\n%d\n" % number for number in numbers))
         os.fsync(journal.fileno())
     if is_new:
         descriptor = os.open(directory, os.O_RDONLY)
@@ -40,10 +45,21 @@ class _Handler(socketserver.StreamRequestHandler):
         directory = Path(sys.argv[1])
         for line in self.rfile:
             if line == b"read\n":
-                self.wfile.write(" ".join(map(str, stored_numbers(directory))).encode() + b"\n")
+                self.wfile.write(" ".join(map(str, stored_numbers(directory).union(_cached))).encode() + b"\n")
+                continue
+            if "--cache" in sys.argv:
+                with _cache_lock:
+                    _cached.append(int(line))
             else:
                 store(directory, int(line))
-                self.wfile.write(line)
+            self.wfile.write(line)
+
+
+def _save_and_exit(*_: object) -> None:
+    with _cache_lock:
+        if _cached:
+            store(Path(sys.argv[1]), *_cached)
+        os._exit(0)
 
 
 class _Server(socketserver.ThreadingTCPServer):
@@ -51,4 +67,6 @@ class _Server(socketserver.ThreadingTCPServer):
 
 
 if __name__ == "__main__":
+    if "--cache" in sys.argv:
+        signal.signal(signal.SIGTERM, _save_and_exit)
     _Server(("", int(sys.argv[2])), _Handler).serve_forever()

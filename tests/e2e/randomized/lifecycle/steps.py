@@ -44,7 +44,7 @@ _KNOWN_LOSS = pattern(
 _UNKNOWN_LOSS = pattern("takeover_forecast.unknown_loss", starts=_STARTS)
 _ANNOUNCED = re.compile(rf"(\w+) (?:{_KNOWN_LOSS}|{_UNKNOWN_LOSS})")
 _PROGRAMS = ("store", "agent", "guard", "hasys.directories", "postgres", "redis-server", fileserver.__file__)
-_HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
+HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,7 @@ def _terminal(world: World, rng: Random) -> str:
 
 @_step(4, World.powered)
 def power_loss(world: World, rng: Random) -> None:
-    _power_off(world, [rng.choice(world.powered())])
+    power_off(world, [rng.choice(world.powered())])
 
 
 @_step(2, _has_terminal)
@@ -126,7 +126,7 @@ def partition(world: World, rng: Random) -> None:
 def blackout(world: World, rng: Random) -> None:
     """Power off every member, then power them on in random order."""
     members = world.cluster.members
-    _power_off(world, rng.sample(members, len(members)))
+    power_off(world, rng.sample(members, len(members)))
     reports.expect_cluster_alert(world)
     time.sleep(BOOT_SECONDS)  # The alert of an earlier step may still be open, and then no time has passed.
     _power_on(world, rng.sample(members, len(members)))
@@ -140,7 +140,7 @@ def majority_loss(world: World, rng: Random) -> None:
     voters = list(world.topology.initial_voters)
     if status and status["cluster"]["home"] == DR_SITE:
         voters = [DR_NODE]
-    _power_off(world, rng.sample(voters, len(voters) - len(voters) // 2))
+    power_off(world, rng.sample(voters, len(voters) - len(voters) // 2))
     reports.expect_cluster_alert(world)
 
 
@@ -196,7 +196,7 @@ def manual_failover(world: World, rng: Random) -> None:
     restore(world, rng)
     lost, survivor = rng.sample(world.cluster.nodes, 2)
     groups = [workload.name for workload in world.workloads if world.active(workload.name) == lost]
-    _power_off(world, [lost])
+    power_off(world, [lost])
     until(lambda: (s := world.status(survivor)) and not s["cluster"]["quorum"], 30, "the survivor to notice")
     for group in groups:
         world.command(survivor, "failover", group, "--force", "--to", survivor, "--yes")
@@ -254,7 +254,7 @@ def offline_promotion(world: World, rng: Random) -> None:
     workload.sql(machine, f"set synchronous_commit = local; insert into journal values ({number})")
     workload.offline_writes.add(number)
     workload.control(machine, "stop")
-    _power_off(world, [standby])
+    power_off(world, [standby])
     restore(world, rng)
 
 
@@ -271,7 +271,7 @@ def offline_mount(world: World, rng: Random) -> None:
     _isolate(world, standby)
     workload.write_manually(machine, number)
     workload.offline_writes.add(number)
-    _power_off(world, [standby])
+    power_off(world, [standby])
     restore(world, rng)
 
 
@@ -295,14 +295,14 @@ def disaster(world: World, rng: Random) -> None:
     """Lose the first site and let the DR site take over. Move back as soon as the first site returns."""
     restore(world, rng)
     home = world.topology.initial_voters
-    _power_off(world, rng.sample(home, len(home)))
+    power_off(world, rng.sample(home, len(home)))
     reports.expect_cluster_alert(world)
     _recover_at_dr_site(world)
     observe(world)
     # A group that exists only at the first site may serve for some seconds, in a log that the site then abandons.
     world.unreportable.update(workload.name for workload in world.workloads if not workload.is_replicated)
     _power_on(world, rng.sample(home, len(home)))
-    eventually(lambda: _members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
+    eventually(lambda: members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
     move_site(world, DR_NODE, rng.choice(("n1", "n2")))
     observe(world)
     restore(world, rng)
@@ -381,7 +381,7 @@ def _repair(world: World) -> str:
     for node in sorted(world.drained):
         if not world.command(terminal, "undrain", node).status:
             world.drained.remove(node)
-    if not_ready := _members_not_ready(status):
+    if not_ready := members_not_ready(status):
         return not_ready
     for workload in world.workloads:
         group = next((group for group in status["groups"] if group["name"] == workload.name), None)
@@ -401,7 +401,7 @@ def _repair(world: World) -> str:
         if not runs(status, workload.name):
             return f"{workload.name} is {group['phase']}: {group['reason']}"
         replicas = workload.replicas(status)
-        if workload.is_replicated and (len(replicas) < len(workload.nodes) or {*replicas.values()} - _HEALTHY_REPLICAS):
+        if workload.is_replicated and (len(replicas) < len(workload.nodes) or {*replicas.values()} - HEALTHY_REPLICAS):
             return f"the replicas of {workload.name} are {replicas}"
         needs_sync = workload.is_replicated and workload.is_lossless and group["active"] != DR_NODE
         if needs_sync and "InStep" not in replicas.values():
@@ -409,7 +409,7 @@ def _repair(world: World) -> str:
     return ""
 
 
-def _members_not_ready(status: Status | None) -> str:
+def members_not_ready(status: Status | None) -> str:
     if status is None or not status["cluster"]["quorum"]:
         return "no majority"
     return ", ".join(f"{node['name']} is {node['state']}" for node in status["nodes"] if node["state"] != "Ready")
@@ -434,7 +434,7 @@ def _note_fault(world: World) -> None:
     world.excuse_asynchronous_writes(time.time() - FAULT_SECONDS, time.time() + FAULT_SECONDS)
 
 
-def _power_off(world: World, names: list[str]) -> None:
+def power_off(world: World, names: list[str]) -> None:
     world.log(f"    power off {', '.join(names)}")
     world.disconnect(names)
     _note_fault(world)

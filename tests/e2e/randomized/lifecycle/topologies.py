@@ -47,3 +47,4 @@ TOPOLOGIES = {
 }
 STEP_TOPOLOGIES = ("witness", "two-nodes", "dr-site", "three-sites")
 EPISODE_TOPOLOGIES = ("witness", "gateway", "arbiter", "dr-site")
+ADMINISTRATOR_TOPOLOGIES = ("gateway", "witness")

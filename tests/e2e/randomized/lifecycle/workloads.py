@@ -166,6 +166,8 @@ class _Files(Workload):
 
     path: str
     program = fileserver.__file__
+    arguments: tuple[str, ...] = ()
+    stop_timeout = "2s"
 
     def install_unclustered(self, machine: Machine) -> Sequence[str]:
         machine.run("mkdir", str(machine.disk / self.name))
@@ -178,8 +180,8 @@ class _Files(Workload):
         return fileserver.stored_numbers(machine.root / export.relative_to("/"))
 
     def _service(self) -> dict[str, Any]:
-        command = [sys.executable, "-IS", fileserver.__file__, self.path, str(7000 + self.host)]
-        spec = {"after": ["data"], "run": {"command": command, "stopTimeout": "2s"}}
+        command = [sys.executable, "-IS", fileserver.__file__, self.path, str(7000 + self.host), *self.arguments]
+        spec = {"after": ["data"], "run": {"command": command, "stopTimeout": self.stop_timeout}}
         spec["restart"] = {"startTime": "300ms"}
         return self._object("Application", "service", spec)
 
@@ -216,6 +218,21 @@ class WriteBackDirectory(Directory):
     """The same in write-back mode. It takes the place of :class:`Directory`."""
 
     options: ClassVar[dict[str, str]] = {"writeMode": "WriteBack"}
+
+
+class Cache(Directory):
+    """A server that saves its numbers to a replicated directory only when it is stopped."""
+
+    name, host = "cache", 106
+    arguments, stop_timeout = ("--cache",), "30s"
+
+    def prepare(self) -> None:
+        self.path = str(self.cluster.lab.record.data / self.name)
+        Path(self.path).mkdir()
+        super().prepare()
+
+    def on_disk(self, node: str) -> Path:
+        return self.cluster.machine(node).disk / self.name
 
 
 class SharedDisk(_Files):
@@ -386,8 +403,8 @@ class Promotable(Workload):
 
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (PostgreSQL, Directory, SharedDisk, Promotable)}
-VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory}
-"""The workloads that run only on request, because each has the name and the address of one of the others."""
+VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory, Cache.name: Cache}
+"""The workloads that run only on request. The first replaces another, and only the administrator checks the second."""
 
 
 def is_supported(workload: str, topology: Topology) -> bool:

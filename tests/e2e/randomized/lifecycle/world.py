@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
@@ -144,13 +145,17 @@ class World:
         status = self.leading_status()
         return group_of(status, group)["active"] if status else ""
 
+    def list_quarantine(self, node: str) -> list[dict[str, Any]]:
+        """Return the complete entries of a node, the oldest first."""
+        listing = self._run(node, "quarantine", "list", "-o", "json", "--config", self.config(node))
+        if listing.status:
+            raise LabError(f"hasys quarantine list on {node}: {listing.err}")
+        return [entry for entry in json.loads(listing.out) if entry["state"] == "Complete"]
+
     def quarantined(self, workload: Workload) -> set[int]:
         """Return the numbers that an administrator can recover with ``hasys quarantine``, on all nodes so far."""
         for node in self.powered([name for name in workload.nodes if name not in self.unreadable]):
-            listing = self._run(node, "quarantine", "list", "-o", "json", "--config", self.config(node))
-            if listing.status:
-                raise LabError(f"hasys quarantine list on {node}: {listing.err}")
-            listed = {entry["id"]: entry for entry in json.loads(listing.out) if entry["state"] == "Complete"}
+            listed = {entry["id"]: entry for entry in self.list_quarantine(node)}
             for key in [key for key in self._quarantined if key[0] == node and key[1] not in listed]:
                 del self._quarantined[key]
             for entry_id, entry in listed.items():
