@@ -141,6 +141,7 @@ class StoreReply:
     copies: CopySet | None = None
     refused: str = ""
     alone: bool = False
+    stops_alone: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -192,6 +192,16 @@ class ReplicaMetadata:
         was_alone = copies.writer == node and primary.writer not in copies.members and not self.joining
         return was_alone and (copies.kept or self.line != primary.line)
 
+    def has_final_writes(self, record: CopySet) -> bool:
+        """Return whether this replica of the primary in ``record`` was stopped without a right, and then flushed.
+
+        It then has everything that this primary has written, also after a reboot, and more than the other members.
+        """
+        copies = self.copies
+        is_same_primary = (copies.writer, copies.begun, self.line) == (record.writer, record.begun, record.line)
+        is_noted = copies.members.keys() == {copies.writer} and copies.permitted == copies.writer
+        return is_same_primary and is_noted and not (self.joining or self.modified)
+
     def is_in_sync(self, node: str, incarnation: str, record: CopySet) -> bool:
         """Return whether the group may start from this replica without consulting another node."""
         return node in self.newest_in_sync_set(record).in_sync_nodes({node: incarnation}) and not self.joining

@@ -203,13 +203,38 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if not group.has_directories or group.deleting:
         return
     if group.record.directories.members and not _has_only_new_directories(group):
-        if not _adopt_newer_replica_metadata(builder, group):
+        if _adopt_newer_replica_metadata(builder, group):
+            return
+        if _should_use_final_writes(group, builder.view):
+            record = group.record.directories
+            alone = replace(record, members={record.writer: record.members[record.writer]})
+            permitted = alone.permit_out_of_sync_primary(record.writer, {})
+            builder.set_group_record(name, replace(group.record, directories=permitted))
+        else:
             _permit_best_rebooted_replica(builder, group)
         return
     initial = _form_initial_set(group, builder.view)
     if isinstance(initial, CopySet):
         initial = replace(initial, generation=max(initial.generation, group.record.directories.generation + 1))
         builder.set_group_record(name, replace(group.record, directories=initial))
+
+
+def _should_use_final_writes(group: Group, view: ClusterView) -> bool:
+    """Return whether the last primary has saved state that the other members lack, and none of them has run the group.
+
+    See docs/development/decisions/0107.
+    """
+    record, incarnations = group.record.directories, current_incarnations(group, view)
+    primary = record.writer
+    if len(record.members) < 2 or primary not in record.members or record.permitted not in ("", primary):
+        return False
+    if group.assignment.node not in ("", primary) or group.seen.override_epochs:
+        return False
+    if not incarnations.get(primary) or not record.members.keys() <= incarnations.keys():
+        return False
+    metadata = {node: replica.metadata or ReplicaMetadata() for node, replica in group.directory_replicas.items()}
+    has_later_primary = any(each.copies.begun > record.begun for each in metadata.values())
+    return metadata[primary].has_final_writes(record) and not has_later_primary
 
 
 def _has_only_new_directories(group: Group) -> bool:
@@ -376,7 +401,7 @@ def is_choice_pending(node: str, incarnation: str, group: Group, view: ClusterVi
     if node not in record.members or record.permitted or record.can_serve(node, incarnation):
         return False
     if record.in_sync_nodes(current_incarnations(group, view)):
-        return False
+        return node == record.writer and _should_use_final_writes(group, view)
     # The margin lets the decision that is due at the deadline reach the store.
     members = (view.nodes[name] for name in record.members if name in view.nodes)
     return any(view.now < _report_deadline(member, view) + REPORT_DELAY_SECONDS for member in members)

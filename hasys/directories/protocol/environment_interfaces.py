@@ -157,6 +157,8 @@ class StoreResponse:
     """The reason why nothing was changed, or an empty string."""
     standalone: bool = False
     """Whether there is no quorum and this node may continue without one, so that it decides the set itself."""
+    stops_alone: bool = False
+    """Whether this node has no right, and its programs write only to save their state before they exit."""
 
 
 class InSyncStore(Protocol):

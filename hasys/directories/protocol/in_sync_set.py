@@ -48,6 +48,8 @@ class InSyncSet:
         """
         self._base_generation = 0
         """The generation of that record. See :attr:`ReplicaMetadata.since`."""
+        self.stops_alone = False
+        """Whether the remaining writes reach no other replica, although the set is unchanged."""
 
     def begin(self, record: CopySet, epoch: int, begin: Begin, on_started: Callback) -> None:
         """Ask the store to make this node the primary, and call ``on_started`` if it agrees.
@@ -119,6 +121,8 @@ class InSyncSet:
 
     def needed(self) -> set[str]:
         """Return the other nodes whose replicas must acknowledge every write."""
+        if self.stops_alone:
+            return set()
         return {*self.record.members, *self._pending_adds} - {self._replica.node}
 
     def request(self, change: Add | Drop | Settle) -> None:
@@ -145,6 +149,8 @@ class InSyncSet:
         return True
 
     def _on_response(self, change: Change, response: StoreResponse) -> None:
+        if response.stops_alone:
+            return self._prepare_final_writes()  # The request stays pending, so that no other follows.
         self.request_pending = False
         if response.standalone:
             self._apply_change_without_store(change)
@@ -158,6 +164,29 @@ class InSyncSet:
                 self.report_standalone_changes()
             return None  # retried at the next tick
         return self._on_changed()
+
+    def _prepare_final_writes(self) -> None:
+        """Note in the replica metadata that only this replica has the writes that follow, and then allow them.
+
+        Another node may have become the primary. The generation therefore stays, so that the note outranks no set
+        (docs/development/decisions/0107). Its effect is that a resync from another primary preserves what it replaces.
+        """
+
+        def on_stored() -> None:
+            self.stops_alone = True
+            self._on_changed()
+
+        metadata_store, node = self._replica.metadata_store, self._replica.node
+        alone = replace(self.record, members={node: self._replica.incarnation}, kept=True)
+        metadata_store.write(replace(metadata_store.metadata, copies=alone), on_stored)
+
+    def complete_stop(self, on_stopped: Callback) -> None:
+        """Call ``on_stopped``, after noting any final writes as complete. All files must be on disk."""
+        metadata_store = self._replica.metadata_store
+        if not self.stops_alone:
+            return on_stopped()
+        complete = replace(metadata_store.metadata.copies, permitted=self._replica.node)
+        return metadata_store.write(replace(metadata_store.metadata, copies=complete), on_stopped)
 
     def _apply_change_without_store(self, change: Change) -> None:
         """Apply a change without the store. Replicas cannot be added this way."""

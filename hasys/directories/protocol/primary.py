@@ -29,6 +29,8 @@ from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched, 
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Begin, CopySet
 
+_STOPS_ALONE = msg("directory_replica.stops_alone", "the primary is stopping without a lease")
+
 
 class Primary:
     """Replicates the changes of the local file system to the other replicas.
@@ -142,7 +144,10 @@ class Primary:
 
     def on_connected(self, node: str, link: PeerConnection) -> None:
         """Add a connection to the receiver on a node. It replaces any earlier one."""
-        self._replicas.on_connected(node, link)
+        if self.in_sync_set.stops_alone:  # A resync would leave a member of the in-sync set inconsistent.
+            link.close(_STOPS_ALONE)
+        else:
+            self._replicas.on_connected(node, link)
 
     def on_disconnected(self, node: str, link: PeerConnection) -> None:
         """Remove a connection that has ended."""
@@ -442,6 +447,8 @@ class Primary:
         return bool(self.pending or self._held or self._on_stopped)
 
     def _on_in_sync_set_changed(self) -> None:
+        for peer in list(self.peers.values()) if self.in_sync_set.stops_alone else ():
+            self._replicas.disconnect(peer, _STOPS_ALONE)
         if not self.stop_reason:
             self._replicas.on_in_sync_set_changed()
 
@@ -479,7 +486,7 @@ class Primary:
             if self._handover_node:
                 return self._add_handover_target_to_in_sync(self._handover_node)
             on_stopped, self._on_stopped = self._on_stopped, None
-            on_stopped()
+            self.in_sync_set.complete_stop(on_stopped)
         return self._replicas.reconcile_in_sync_set()
 
     def _add_handover_target_to_in_sync(self, node: str) -> None:

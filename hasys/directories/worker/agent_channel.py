@@ -59,7 +59,7 @@ class AgentChannel:
         """Complete a request with the store's response, or with an empty one after the timeout."""
         _, callback = self._pending.pop(response.number, (None, None))
         if callback is not None:
-            callback(StoreResponse(response.copies, response.refused, response.alone))
+            callback(StoreResponse(response.copies, response.refused, response.alone, response.stops_alone))
 
     # ------------------------------------------------------------ connection
     def send(self, message: ToAgent) -> None:

@@ -54,6 +54,8 @@ class FakeStore:
 
         A real agent persists this fact on disk.
         """
+        self.stopping_alone: set[str] = set()
+        """The nodes on which the group was thawed only to stop."""
         self.policy = policy
         self.allows_takeover = policy in TAKEOVER_POLICIES
         self.taken_over_by, self.override_epoch = "", 0
@@ -128,6 +130,8 @@ class FakeAgent:
     def request(self, change: Change, generation: int, on_response: Callable[[StoreResponse], None]) -> None:
         store, rng, clock = self._store, self._store.rng, self._store.clock
         answered = [False]
+        if self._node in store.stopping_alone:
+            return self._process.later(0.01, partial(on_response, StoreResponse(stops_alone=True)))
         if store.policy == ARBITER and self._drops_peer(change) and not store.mark(self._node):
             return self._process.later(REQUEST_TIMEOUT_SECONDS, partial(on_response, StoreResponse()))
         if store.alone:

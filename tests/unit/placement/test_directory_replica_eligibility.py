@@ -14,6 +14,7 @@ from hasys.conversion.placement_input import group_of
 from hasys.model.cluster_view import (
     Candidate,
     DirectoryReplica,
+    Group,
     GroupObservation,
     Operation,
     OperationType,
@@ -327,3 +328,37 @@ def test_drain_does_not_move_a_group_that_is_gaining_data(changing: set[str], ex
     view = replace(make_view(make_group(new_data_node="n1")), changing_groups=frozenset(changing))
     _, predictions = what_if.predict_operation(Operation("op", OperationType.DRAIN, node="n1"), view)
     assert predictions["shop"].node == expected
+
+
+FINAL_NOTE = replace(BEFORE_REBOOT, members={"n1": "earlier.1"}, permitted="n1", kept=True)
+
+
+def after_frozen_stop(note: CopySet = FINAL_NOTE, peer: CopySet = BEFORE_REBOOT, assigned: str = "n1") -> Group:
+    """Return a group whose primary n1 has saved its state alone and rebooted, while n2 has stayed up."""
+    reports = {
+        "n1": DirectoryReplica(f"{BOOT}.9", replace(INTACT, copies=note)),
+        "n2": DirectoryReplica(INCARNATIONS["n2"], replace(INTACT, copies=peer)),
+    }
+    return make_group(reports=reports, record=GroupRecord(Assignment(assigned, 1), directories=BEFORE_REBOOT))
+
+
+def test_replica_with_the_saved_state_is_preferred_to_one_that_has_not_rebooted() -> None:
+    group = after_frozen_stop()
+    assert directory_replica_eligibility.is_choice_pending("n1", f"{BOOT}.9", group, make_view(group))
+    record = decide_for(group).groups["shop"].directories
+    assert (set(record.members), record.permitted, record.lossy) == ({"n1"}, "n1", False)
+
+
+@pytest.mark.parametrize(
+    ("difference", "unreachable"),
+    [
+        pytest.param({"note": replace(FINAL_NOTE, permitted="")}, "", id="interrupted stop"),
+        pytest.param({"note": replace(FINAL_NOTE, begun=1)}, "", id="earlier stop"),
+        pytest.param({"peer": replace(BEFORE_REBOOT, writer="n2", begun=67)}, "", id="n2 has run the group"),
+        pytest.param({"assigned": "n2"}, "", id="n2 is starting it"),
+        pytest.param({}, "n2", id="n2 may have run it"),
+    ],
+)
+def test_saved_state_removes_no_other_replica_from_the_set_otherwise(difference, unreachable: str) -> None:
+    group = after_frozen_stop(**difference)
+    assert "n2" in decide_for(group, unreachable=unreachable).groups.get("shop", group.record).directories.members

@@ -43,6 +43,7 @@ class HandlerHarness:
             store=self,
             tasks=tasks,
             is_overridden=lambda group: False,
+            is_thawed_to_stop=lambda group: False,
             has_leader=lambda: self.has_leader,
             leader_uptime=lambda: 60.0 * self.has_leader,
             set_standalone=self.set_standalone,

@@ -108,6 +108,7 @@ class DirectoryContext:
     """
     on_sync_change: Callable[[], None]
     """Called when a replica on this node becomes able or unable to serve."""
+    is_thawed_to_stop: Callable[[str], bool] = lambda group: False
 
     def has_leader(self) -> bool:
         """Return whether the cluster has a leader."""

@@ -100,6 +100,8 @@ class StoreRequestHandler:
         self, query: control_protocol.StoreRequest, state: State | None, epoch: int
     ) -> control_protocol.StoreReply:
         context, change = self._context, query.change
+        if context.is_thawed_to_stop(self._group):
+            return control_protocol.StoreReply(query.number, stops_alone=True)
         previous = state.copies if state is not None else None
         if (self._leaves_peer_behind(change, previous) and not await self._set_standalone(query.generation)) or (
             isinstance(change, Begin) and await self._may_peer_have_diverged()
