@@ -123,6 +123,8 @@ class GuardSnapshot:
     """An ID that changes with each start of the guard, or "" if the guard's version does not report it."""
     frozen: frozenset[str] = frozenset()
     """The groups that the agent must not touch until the guard permits or revokes them."""
+    stopping: frozenset[str] = frozenset()
+    """The frozen groups that were thawed only to stop."""
 
 
 class GuardClient:
@@ -165,6 +167,7 @@ class GuardClient:
             frozenset(reply.get("tokens", ())),
             reply.get("boot", ""),
             frozenset(reply.get("frozen", ())),
+            frozenset(reply.get("stopping", ())),
         )
 
     async def submit(self, request: protocol.Request) -> None:

@@ -412,7 +412,14 @@ class Guard:
         reason = msg("guard_freeze.guard_stopped", "the guard stopped while the group was frozen")
         self.apply(self._freezer.revoke(self.persistent_state.frozen, reason))
 
-    def _fence_if_frozen(self, group: str, cause: str) -> None:
+    def thaw_to_stop(self, group: str, script_cgroup: str) -> None:
+        """Let the programs of a frozen group run without a network. Raise ``Refused`` unless they do."""
+        if group in self.deps.holder.frozen:
+            self.apply(self._freezer.thaw_to_stop(group, script_cgroup))
+        if group not in self.deps.holder.frozen:
+            raise Refused(msg("guard_freeze.not_frozen", "group {group} is no longer frozen", group=group))
+
+    def fence_if_frozen(self, group: str, cause: str) -> None:
         if group in self.deps.holder.frozen:
             self.apply(self.deps.holder.revoke_group(group, cause))
 
@@ -437,6 +444,7 @@ class Guard:
 
     def _on_fenced(self, job: FenceJob) -> None:
         for stored in job.groups:
+            self._freezer.on_fenced(stored.plan.group)
             self.apply(self.deps.holder.on_released(stored.plan.group, stored.plan.epoch, self.now()))
         self.tick()
 
@@ -646,7 +654,7 @@ class Guard:
                 self.deps.log(f"continuing {group} without the peer: {cause}")
                 return self.deps.holder.held_groups()[group].epoch
         epoch = self.overrides.start(group, epoch, cause, self.now(), by_policy=by_policy)
-        self._fence_if_frozen(group, cause)
+        self.fence_if_frozen(group, cause)
         self.tick()
         return epoch
 
@@ -655,7 +663,7 @@ class Guard:
         effects = self.overrides.stop_or_fence_group(group, cause, agent_connected=self.agent_connected)
         self.takeover.suppressed.add(group)
         self.apply(effects)
-        self._fence_if_frozen(group, cause)
+        self.fence_if_frozen(group, cause)
 
     def acknowledge_reports(self, kind: type[undelivered_reports.Report], serial: int) -> None:
         """Discard the reports of this kind up to ``serial``, which the store has received. May raise ``Refused``."""

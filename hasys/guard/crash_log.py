@@ -87,7 +87,7 @@ class CrashLog:
             return
         content = {
             "boot": self._file.boot,
-            "held": {group: persistent.plans[group].plan.epoch for group in sorted(persistent.held)},
+            "held": {group: s.plan.epoch for group, s in sorted(persistent.plans.items()) if s.permitted and s.entries},
             "watchdog": self._watchdog.name,
             "fencing": [_job_to_json(job) for job in self._fence_jobs],
             "reports": undelivered_reports.to_json(persistent.reports, FenceReport),

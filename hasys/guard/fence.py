@@ -21,6 +21,7 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from hasys.directories.fuse import mount as fuse
@@ -245,6 +246,10 @@ class LinuxMachine:
 
     def thaw_cgroup(self, path: str) -> None:
         cgroup.thaw(path)
+
+    def block_network(self, paths: Iterable[str]) -> ExitStack:
+        """Block the network traffic of the matching cgroups until the result is closed."""
+        return cgroup.block_network(paths)
 
     def has_unfrozen_processes(self, path: str) -> bool:
         return any(

@@ -2,6 +2,7 @@
 
 A freeze begins like a fence, by killing the agent. Nothing is then about to start, and no monitor or timeout takes the
 frozen programs for dead. The next agent leaves the group alone until it is thawed, and then adopts it.
+That agent may also have the group thawed without a network, only to stop it (docs/development/decisions/0107).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import errno
 import os
 import time
 from collections.abc import Callable, Collection, Iterable
+from contextlib import ExitStack
 from dataclasses import replace
 
 from hasys.guard import undelivered_reports
@@ -37,6 +39,7 @@ class Freezer:
         self._deps, self._state, self._block = deps, state, block
         self._cgroups: dict[str, list[str]] = {}
         """The cgroups that this guard froze. A container that its user had paused is not among them."""
+        self._firewalls: dict[str, ExitStack] = {}
 
     def scope_of(self, group: str) -> FreezeScope:
         """Return when the group may be frozen. A mounted disk, for example, is written even by a frozen group."""
@@ -106,9 +109,33 @@ class Freezer:
         self._deps.push({"event": "note"})
         return []
 
+    def thaw_to_stop(self, group: str, script_cgroup: str) -> list[Effect]:
+        """Block the network traffic of a group, and then let its processes continue. Its addresses stay blocked."""
+        persistent, machine = self._state.persistent, self._deps.machine
+        self._deps.holder.begin_frozen_stop(group, self._deps.clock())
+        if group in self._firewalls:
+            return []
+        stored = persistent.plans[group]
+        stored = replace(stored, leftovers=(*stored.leftovers, CgroupEntry(script_cgroup, group)))
+        if not self._state.save(replace(persistent, plans={**persistent.plans, group: stored})):
+            return self.revoke([group], self._state.problems["plan"])
+        try:
+            self._firewalls[group] = machine.block_network(stored.cgroups)
+            for path in self._cgroups.pop(group, ()):
+                machine.thaw_cgroup(path)
+        except OSError as e:
+            return self.revoke([group], _describe_error(e))
+        self._deps.log(f"thawing {group} without a network, so that it can stop")
+        return []
+
+    def on_fenced(self, group: str) -> None:
+        """Unblock the group's cgroups, in which no process is left."""
+        self._firewalls.pop(group, ExitStack()).close()
+
     def check(self) -> list[Effect]:
         """Verify that no other program has thawed a frozen group, or has started one of its units again."""
-        frozen, plans = list(self._deps.holder.frozen), self._state.persistent.plans
+        frozen = [group for group in self._deps.holder.frozen if group not in self._firewalls]
+        plans = self._state.persistent.plans
         try:
             running = [g for g in frozen if any(map(self._deps.machine.has_unfrozen_processes, plans[g].cgroups))]
         except OSError as e:

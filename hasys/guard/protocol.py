@@ -121,6 +121,23 @@ class Detach:
 
 
 @value_class
+class ThawToStop:
+    """Thaw a frozen group without a network, so that the agent can stop it. A repetition extends its time limit."""
+
+    group: str
+    cgroup: str
+    """The existing cgroup in which the agent runs the stop scripts. It is blocked and fenced with the group."""
+
+
+@value_class
+class EndFrozen:
+    """Fence a frozen group, because its programs have stopped or cannot be thawed."""
+
+    group: str
+    cause: str
+
+
+@value_class
 class Status:
     """Request the guard's complete state, for display to users."""
 
@@ -235,6 +252,8 @@ Request: TypeAlias = (
     | Permit
     | Release
     | Detach
+    | ThawToStop
+    | EndFrozen
     | Status
     | ReportNetworkFaults
     | PingReply
@@ -276,7 +295,7 @@ def request_to_json(request: Request) -> dict[str, Any]:
             del values["networks"]
         case Hello(networks=networks) | ReportNetworkFaults(networks) if networks is not None:
             values["networks"] = [{**asdict(fault), "fault": fault.fault.name} for fault in networks]
-        case StartOverride(cause=cause) | EndOverride(cause=cause):
+        case StartOverride(cause=cause) | EndOverride(cause=cause) | EndFrozen(cause=cause):
             values |= json_fields.message_codes_field(cause)
         case Standby(groups):
             by = ((group, by.epoch, math.ceil(by.outlives * 1000)) for group, by in groups.items())
@@ -391,6 +410,8 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "permit": Permit,
     "release": Release,
     "detach": Detach,
+    "thaw-to-stop": ThawToStop,
+    "end-frozen": EndFrozen,
     "status": Status,
     "alive": PingReply,
     "swear": StartOverride,

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from hasys.model import mount_table
 
-NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.ceph-fuse", "fuse.glusterfs", "lustre")
 _ESTABLISHED, _LISTEN = "01", "0A"
 _GONE = (FileNotFoundError, ProcessLookupError)
 
@@ -60,7 +59,7 @@ def _list_open_files(process: Path) -> Iterator[tuple[str, str]]:
 
 def _list_locked_network_files(process: Path, files: dict[str, str]) -> Iterator[str]:
     mounts = mount_table.parse_mountinfo(os.fsdecode((process / "mountinfo").read_bytes()))
-    remote = {f"\nmnt_id:\t{mount.id}\n" for mount in mounts if mount.type in NETWORK_FILE_SYSTEMS}
+    remote = {f"\nmnt_id:\t{mount.id}\n" for mount in mounts if mount.type in mount_table.NETWORK_FILE_SYSTEMS}
     for descriptor, path in files.items() if remote else ():
         info = (process / "fdinfo" / descriptor).read_text()
         if "\nlock:" in info and any(line in info for line in remote):

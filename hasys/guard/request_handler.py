@@ -114,6 +114,11 @@ class RequestHandler:
                     raise RequestError(join_texts("; ", blockers), "blocked")
             case protocol.Detach(group, epoch, addresses):
                 guard.detach(group, epoch, {address.address for address in addresses})
+            case protocol.ThawToStop(group, script_cgroup):
+                self._require_node_cgroup_path(script_cgroup, f"groups/{group}/")
+                guard.thaw_to_stop(group, script_cgroup)
+            case protocol.EndFrozen(group, cause):
+                guard.fence_if_frozen(group, cause)
             case protocol.ReportNetworkFaults(faults):
                 guard.set_network_faults(faults)
             case protocol.Status():
@@ -179,6 +184,7 @@ class RequestHandler:
             "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
             "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
             "frozen": sorted(guard.deps.holder.frozen),
+            "stopping": [group for group, frozen in guard.deps.holder.frozen.items() if frozen.is_stopping],
             "released": [[g, e] for g, e in guard.persistent_state.released_epochs.items()],
             "tokens": dict(guard.persistent_state.tokens),
             **self._overrides_and_reports(),

@@ -49,6 +49,8 @@ class FrozenGroup:
     """A value that changes if the peer gets the group's lock, or None if the lock cannot prove that it did not."""
     lock_invalid_at: float
     """The last time at which the lock gave no right."""
+    is_stopping: bool = False
+    """Whether its programs were thawed only to stop. No evidence lets them serve again."""
 
     def is_covered_by(self, undisputed: float, now: float) -> bool:
         """Return whether :attr:`hasys.lease.wire.Grant.undisputed` reaches back to the end of the right."""

@@ -21,7 +21,7 @@ from typing import Protocol
 from hasys.config import ALONE_ALLOWED, ARBITER, TAKEOVER_POLICIES
 from hasys.config.policy_mode import DISARMED, Mode
 from hasys.lease.disk_lock import ClaimTable
-from hasys.lease.frozen_groups import OBJECTION_TTLS, FreezeScope, FrozenGroup, GuardHistory
+from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS, OBJECTION_TTLS, FreezeScope, FrozenGroup, GuardHistory
 from hasys.lease.group_hold_rules import (
     LOCK_LIFETIME_TTLS,
     MAJORITY,
@@ -359,7 +359,7 @@ class LeaseHolder:
             if frozen.lock_mark is None or until - self.fence_budget <= now or group in self.contested:
                 frozen.lock_invalid_at = now
             elif now - max(frozen.lock_invalid_at, self.answered_at) >= OBJECTION_TTLS * self.granted_ttl:
-                effects.append(self._thaw(group, until))
+                effects += self._thaw(group, until)
         return effects
 
     def _thaw_or_revoke_by_grant(self, grant: Grant, until: float, now: float) -> list[Effect]:
@@ -375,13 +375,22 @@ class LeaseHolder:
                 if not frozen.is_covered_by(grant.undisputed, now):
                     effects.append(self._revoke_frozen_group(group, _DISPUTED))
                 elif group not in self.contested:
-                    effects.append(self._thaw(group, until))
+                    effects += self._thaw(group, until)
         return effects
 
-    def _thaw(self, group: str, until: float) -> Thaw:
+    def begin_frozen_stop(self, group: str, now: float) -> None:
+        """Record that a frozen group is thawed only to stop, or that its stop makes progress.
+
+        For all other rules it stays frozen (docs/development/decisions/0107).
+        """
+        self.frozen[group].is_stopping, self.frozen[group].fence_at = True, now + MAX_FROZEN_SECONDS
+
+    def _thaw(self, group: str, until: float) -> list[Effect]:
+        if self.frozen[group].is_stopping:
+            return []
         held = self._held[group] = replace(self.frozen.pop(group).held, until=until)
         assert held.permitted_version is not None
-        return Thaw(Permit(group, held.epoch, held.permitted_version, until))
+        return [Thaw(Permit(group, held.epoch, held.permitted_version, until))]
 
     def _revoke_frozen_group(self, group: str, reason: str) -> Revoke:
         frozen = self.frozen.pop(group)

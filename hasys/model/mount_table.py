@@ -13,6 +13,7 @@ from hasys.model.value_class import value_class
 
 MOUNTINFO_PATH = "/proc/self/mountinfo"
 """The mount table of the calling process's mount namespace."""
+NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.ceph-fuse", "fuse.glusterfs", "lustre")
 SHUTDOWN_OPTIONS = frozenset({"emergency_ro", "shutdown"})
 """The options that mark a file system as stopped after an error, or as shut down. It still shows ``rw``."""
 PROCESSES_LINE = '{"processes": true}'

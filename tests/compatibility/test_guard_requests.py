@@ -51,6 +51,8 @@ REQUESTS: list[protocol.Request] = [
     protocol.SetStandalone("web", True),
     protocol.ApplyPolicy(1, 2, True),
     protocol.Detach("web", 3, (Address("eth0", "192.0.2.10"),)),
+    protocol.ThawToStop("web", "/hasys/groups/web/stop.scripts"),
+    protocol.EndFrozen("web", "stopped"),
 ]
 """The request on each line of the golden file. Its ID is the line number."""
 

@@ -70,6 +70,7 @@ def test_random_faults_never_thaw_a_group_that_ran_elsewhere(kind, seeds):
     for seed in seed_range(seeds):
         simulation = kind(seed)
         simulation.world.freezes_groups = True
+        simulation.world.stops_frozen_groups = 0.1 * (seed % 2)
         simulation.run()
 
 
@@ -88,6 +89,25 @@ def test_group_is_thawed_when_the_majority_returns(witness, has_standby):
     witness.reconnect(*permutations(witness.voters if has_standby else ("n2", "w"), 2))
     run_for(witness, 1.5 if has_standby else 4.0)
     assert outcome(witness) == ("n2", 1)
+
+
+def stop_that_outlasts_the_interruption(cluster):
+    lose_majority(cluster)
+    cluster.machines["n2"].guard.thaw_to_stop("web")
+    cluster.reconnect(*permutations(cluster.voters, 2))
+    run_for(cluster, 4.0)
+
+
+def test_grant_neither_thaws_nor_kills_a_group_that_is_stopping(witness):
+    stop_that_outlasts_the_interruption(witness)
+    assert outcome(witness) == (None, 0)
+    assert "web" in witness.machines["n2"].guard.holder.frozen
+
+
+def test_holder_must_know_of_the_stop(witness, monkeypatch):
+    monkeypatch.setattr(LeaseHolder, "begin_frozen_stop", lambda *_: None)
+    with pytest.raises(Violation, match="its stop has begun"):
+        stop_that_outlasts_the_interruption(witness)
 
 
 def test_group_that_failed_over_is_fenced_when_its_node_returns(witness):
@@ -144,6 +164,17 @@ def test_gateway_pair_continues_after_a_switch_reboot(gateway):
     gateway.wait_until_armed()
     gateway.assert_writes_are_acknowledged()
     assert outcome(gateway) == ("n1", 1)
+
+
+def test_stopping_group_delays_no_takeover_and_is_fenced_on_contact(gateway):
+    gateway.set_cable("n1")
+    run_for(gateway, 1.0)
+    gateway.machines["n1"].guard.thaw_to_stop("web")
+    assert gateway.wait_until_active("n2") < 4.5
+    gateway.repair_everything()
+    run_for(gateway, 4.0)
+    assert outcome(gateway) == ("n2", 0)
+    assert gateway.machines["n1"].run_dir.released_epochs["web"] >= 1
 
 
 def test_gateway_pair_continues_after_a_stun(gateway):
@@ -230,6 +261,16 @@ def test_arbiter_pair_continues_after_a_switch_reboot(arbiter, has_link):
         arbiter.heal()
     run_for(arbiter, 3.0)
     assert outcome(arbiter) == ("n1", 1)
+
+
+def test_lock_does_not_thaw_a_group_that_is_stopping(arbiter):
+    arbiter.cut_link()
+    arbiter.without_disk = {"n1", "n2"}
+    assert arbiter.active_after(5.0) is None
+    arbiter.machines["n1"].guard.thaw_to_stop("web")
+    arbiter.without_disk.clear()
+    run_for(arbiter, 3.0)
+    assert outcome(arbiter) == (None, 0)
 
 
 def takeover_whose_claim_is_withdrawn(pair):

@@ -53,7 +53,9 @@ def test_file_counts_only_while_it_is_locked(tmp_path: Path, monkeypatch: pytest
     ):
         fcntl.flock(file, fcntl.LOCK_EX)
         assert not find_remote_lock([holder.pid], [])
-        monkeypatch.setattr(remote_locks, "NETWORK_FILE_SYSTEMS", Path("/proc/filesystems").read_text().split())
+        monkeypatch.setattr(
+            remote_locks.mount_table, "NETWORK_FILE_SYSTEMS", Path("/proc/filesystems").read_text().split()
+        )
         assert find_remote_lock([holder.pid], []) == str(tmp_path / "lock")
         fcntl.flock(file, fcntl.LOCK_UN)
         assert not find_remote_lock([holder.pid], [])

@@ -101,6 +101,7 @@ class Guard:
         """Whether a work item is in progress. ``interrupted_work`` holds its remaining steps."""
         self.interrupted_work: Iterator[None] | None = None
         self.frozen_until = 0.0
+        self.thawed_to_stop: set[str] = set()
         self.inbox: deque[Work] = deque()
         self.stopping: dict[str, tuple[int, float]] = {}
         """For each group that is stopping, its epoch and the local time at which the graceful stop finishes."""
@@ -272,6 +273,8 @@ class Guard:
                     for group in groups:
                         self.kernel.delete(group)
                 case Thaw(Permit(group, epoch, _, until)):
+                    if group in self.thawed_to_stop:
+                        raise Violation(f"{group} serves on {self.node} although its stop has begun")
                     last_holder = self.world.last_holders[group]
                     yield from self.run_filter_steps(group, self.filter.hold(group, epoch, until))
                     if group in self.run_dir.frozen:
@@ -335,12 +338,26 @@ class Guard:
         if plan is not None and plan.epoch <= epoch:
             del self.run_dir.plans[group]
             self.run_dir.frozen.discard(group)
+            self.thawed_to_stop.discard(group)
         override = self.run_dir.overrides.get(group)
         if override is not None and override.epoch <= epoch:
             del self.run_dir.overrides[group]
         yield
         self.stopping.pop(group, None)
         yield from self.apply_effects(self.holder.on_released(group, epoch, self.time()))
+
+    def advance_frozen_stop(self, group: str) -> Iterator[None]:
+        """Begin or end the stop of a frozen group, at random."""
+        if not self.world.stops_frozen_groups or self.world.rng.random() >= self.world.stops_frozen_groups:
+            return
+        if group in self.thawed_to_stop:
+            yield from self.apply_effects(self.holder.revoke_group(group, "stopped"))
+        else:
+            self.thaw_to_stop(group)
+
+    def thaw_to_stop(self, group: str) -> None:
+        self.thawed_to_stop.add(group)
+        self.holder.begin_frozen_stop(group, self.time())
 
     def run_agent(self) -> Iterator[None]:
         """Reconcile this node with the state of some store, which may be stale."""
@@ -351,6 +368,7 @@ class Guard:
                 yield from self.register_plan(group, override.epoch, 1)
         for group, assignment in state.groups.items() if state else ():
             if group in self.holder.frozen:
+                yield from self.advance_frozen_stop(group)
                 continue
             if group in self.run_dir.overrides and (
                 assignment.node != self.node or assignment.epoch <= self.run_dir.overrides[group].epoch

@@ -56,6 +56,8 @@ class World:
     """The pairs of source and target machine between which no datagram arrives."""
     freezes_groups: bool = False
     """Whether guards freeze a group at the expiry of its right, instead of fencing it."""
+    stops_frozen_groups: float = 0.0
+    """The probability that an agent has a frozen group thawed to stop it, each time that it looks at the group."""
     thaw_count: int = 0
     last_holders: dict[str, str] = field(default_factory=dict)
     """The node on which each group was active last."""

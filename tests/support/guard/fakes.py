@@ -10,6 +10,7 @@ import heapq
 import itertools
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
@@ -192,6 +193,7 @@ class FakeMachine:
         self.agents_killed = 0
         self.has_freezer = True
         self.frozen: set[str] = set()
+        self.without_network: set[str] = set()
 
     def kill_agent(self, agent: AgentProcess) -> None:
         self.agents_killed += 1
@@ -220,6 +222,12 @@ class FakeMachine:
 
     def thaw_cgroup(self, path: str) -> None:
         self.frozen.discard(path)
+
+    def block_network(self, paths: Iterable[str]) -> ExitStack:
+        blocked, firewall = set(paths), ExitStack()
+        self.without_network |= blocked
+        firewall.callback(self.without_network.difference_update, blocked)
+        return firewall
 
     def has_unfrozen_processes(self, path: str) -> bool:
         return path in self.existing - self.frozen

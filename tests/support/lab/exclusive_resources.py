@@ -2,7 +2,8 @@
 
 A program is identified by its environment, which all its descendants inherit. A program that overwrites its
 environment, as nginx does for its title, is identified by its command line. Neither method relies on cgroups, so a
-process that has left its cgroup still counts. A process that the guard has frozen does not.
+process that has left its cgroup still counts. A process that the guard has frozen does not, nor one
+that it has thawed behind a network filter.
 
 A file system is identified by the directories that the kernel shows while it is in use, in any mount namespace and even
 after ``umount -l``. These are the directory of ext4 or XFS and that of the journal, which disappears last. The device
@@ -11,11 +12,13 @@ is never opened, because it cannot be mounted while it is open with ``O_EXCL``.
 
 from __future__ import annotations
 
+import ctypes
 import os
+import struct
 import time
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -134,7 +137,7 @@ class ProcessTracker:
                 if program is None:
                     continue
                 self._programs[pid] = program
-            if not is_frozen(proc_dir / pid):
+            if not is_frozen(proc_dir / pid) and not is_filtered(proc_dir / pid):
                 processes[self._programs[pid]].add((self.init, pid))  # PIDs restart from 1 at the next boot.
         return dict(processes)
 
@@ -145,6 +148,25 @@ def is_frozen(process: Path) -> bool:
     return any(cgroup.is_frozen(f"{_cgroup_root()}{part}") for part in (path, *path.parents))
 
 
+def is_filtered(process: Path) -> bool:
+    """Return whether the kernel lists the filter of a stopping group for the process's cgroup or its parent."""
+    path = Path(cgroup.parse_membership(_read(process / "cgroup").decode(), None))
+    return any(_has_filter(f"{_cgroup_root()}{part}") for part in (path, path.parent) if part.name)
+
+
+def _has_filter(path: str) -> bool:
+    with suppress(OSError), ExitStack() as stack:
+        stack.callback(os.close, directory := os.open(path, os.O_RDONLY))
+        queries = [
+            ctypes.create_string_buffer(struct.pack("=II", directory, attach_type), 64) for attach_type in (0, 1)
+        ]  # ingress and egress
+        for query in queries:
+            cgroup._call_bpf(_BPF_PROG_QUERY, query)
+        return all(struct.unpack_from("=24xI", query)[0] for query in queries)
+    return False
+
+
+_BPF_PROG_QUERY = 16
 _cgroup_root = cache(cgroup.mount_point)
 
 

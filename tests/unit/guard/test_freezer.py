@@ -232,3 +232,54 @@ def test_last_requests_of_the_killed_agent_are_refused(frozen: GuardHarness) -> 
         frozen.guard.plan(replace(PLAN, entries=(IP,)))
     with pytest.raises(Refused):
         frozen.guard.release("web", 1)
+
+
+SCRIPTS = "/cg/groups/web/stop.scripts"
+
+
+@pytest.fixture
+def stopping(frozen: GuardHarness) -> GuardHarness:
+    frozen.guard.thaw_to_stop("web", SCRIPTS)
+    frozen.machine.existing.add(SCRIPTS)
+    return frozen
+
+
+def test_group_that_is_thawed_to_stop_has_no_network_even_after_a_grant(stopping: GuardHarness) -> None:
+    pass_time(stopping)
+    stopping.grant(LONG, web=(1, 7))
+    assert APP.path in stopping.machine.existing - stopping.machine.frozen
+    assert stopping.machine.without_network == {APP.path, SCRIPTS}
+    assert "web" not in stopping.address_filter.held
+    assert stopping.sockets.sent[-1].frozen == ("web",)
+
+
+@pytest.mark.parametrize("end", ["finished", "reassigned", "time limit", "guard stops"])
+def test_fence_ends_the_stop_with_its_scripts_and_restores_the_network(stopping: GuardHarness, end: str) -> None:
+    match end:
+        case "finished":
+            stopping.guard.fence_if_frozen("web", "stopped")
+        case "reassigned":
+            stopping.grant(LONG)
+        case "time limit":
+            stopping.loop.time += MAX_FROZEN_SECONDS
+            pass_time(stopping, 1)
+        case "guard stops":
+            stopping.guard.fence_frozen_groups()
+    assert state_of(stopping) == "fenced"
+    assert not {SCRIPTS} & stopping.machine.existing
+    assert not stopping.machine.without_network
+
+
+def test_group_is_killed_if_its_network_cannot_be_blocked(frozen: GuardHarness) -> None:
+    frozen.machine.block_network = Mock(side_effect=OSError(errno.EINVAL, "old kernel"))
+    with pytest.raises(Refused):
+        frozen.guard.thaw_to_stop("web", SCRIPTS)
+    assert state_of(frozen) == "fenced"
+
+
+def test_group_that_runs_again_is_not_thawed_to_stop(frozen: GuardHarness) -> None:
+    frozen.grant(LONG, web=(1, 7))
+    with pytest.raises(Refused):
+        frozen.guard.thaw_to_stop("web", SCRIPTS)
+    assert state_of(frozen) == "running"
+    assert not frozen.machine.without_network
