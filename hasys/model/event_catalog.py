@@ -603,7 +603,8 @@ _REASONS = (
     EventReason(
         "WritesDiverged", C, "{resource}: the replica on {node} has diverged: {cause}",
         meaning="In a cluster of two nodes, this node acknowledged writes alone, and the group now continues with the "
-        "other node's replica. The cause is a split brain or a forced failover. Clients no longer see those writes.",
+        "other node's replica. The cause is a split brain or a forced failover. Clients no longer see those writes. "
+        "In any cluster, they can also be what frozen programs saved at a shutdown, if another node has run the group.",
         advice="On that node, run `hasys data quarantine list`, and merge the data that you need, or put all of it "
         "back with `hasys data restore GROUP --quarantine ID`. If no operator forced a failover, find out why both "
         "nodes served.",
@@ -993,8 +994,9 @@ _REASONS = (
     # Guard events, forwarded by the agent as soon as it can.
     EventReason(
         "GuardFenced", W, "the guard of {node} fenced {group}: {cause}",
-        meaning="The guard fenced these groups. The brackets show when each step finished, counted from the start of "
-        "the fence.",
+        meaning="The guard fenced these groups. Their programs were killed and could not save their state, unless the "
+        "cause says that they were stopped in order. The brackets show when each step finished, counted from the "
+        "start of the fence.",
         advice="Run `hasys events --history GROUP` to see why the node lost the group.",
     ),
     EventReason(

@@ -41,7 +41,7 @@ from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
 from hasys.reconciler.drills.coordinator import DrillCoordinator
 from hasys.reconciler.drills.inspections import Inspections
 from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
-from hasys.reconciler.groups.local_stops import LocalStops
+from hasys.reconciler.groups.local_stops import LocalShutdown, LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.groups.supervision import SupervisionTracker
@@ -154,6 +154,7 @@ class Agent(Components):
         self._adoptions = AdoptionSteps(node, cache, config.data_dir, self._get_handover_outcome, store.report_adoption)
         self.context = self._create_node_context()
         self._local_stops = LocalStops(config.data_dir / "stopped", self.context, store, self.queue.wake_all)
+        self._shutdown = LocalShutdown(self.context, self.groups, config)
 
     def _create_node_context(self) -> NodeContext:
         shared = self.records, self.outputs, self.mounts
@@ -183,6 +184,7 @@ class Agent(Components):
             get_supervision=self._supervision.get,
             connection_holds=self._connection_holds,
             has_leader=lambda: self.guard.leader_uptime() > 0,
+            is_shutting_down=lambda: self._shutdown.has_begun,
             record_state=partial(group_state_files.write, self.config.run_dir),
             cleaner=cleaner,
             create_driver=drivers.create,
@@ -212,7 +214,14 @@ class Agent(Components):
             get_drill_progress=lambda: self._drills.progress,
         )
         socket = self.config.run_dir / group_state_files.AGENT_SOCKET
-        local = LocalOperations(socket, self.context, self.groups, self._local_stops, executor.execute_without_store)
+        local = LocalOperations(
+            socket,
+            self.context,
+            self.groups,
+            self._local_stops,
+            executor.execute_without_store,
+            self._shutdown.begin_or_poll,
+        )
         self.start(local, self._local_stops)
         await executor.run(self.store.watch_operations())
 
@@ -235,6 +244,7 @@ class Agent(Components):
         if self._common_start is None and config.common_start is not None:
             boot_hook.skip_for_this_boot(self.records)
         self._reboot_handler.spec, self._common_start = config.reboot, config.common_start
+        self._shutdown.config = config
 
     async def run_boot_hook(self) -> None:
         """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/reference/resources.md."""
@@ -355,8 +365,8 @@ class Agent(Components):
                 group.reannounce_addresses()
 
     async def _reconcile_group(self, name: str) -> float | None:
-        if self.guard.is_frozen(name):
-            return None  # Drivers and monitors would take its programs for dead.
+        if self._shutdown.handles(name):  # The reconciler and monitors would take frozen programs for dead.
+            return await self._shutdown.reconcile(name)
         self._drills.abort_if_released(name)
         group = self.groups.get(name)
         if group is None:

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import field, replace
 from enum import Enum, auto
+from pathlib import Path
 from typing import ClassVar, TypeAlias
 
 from hasys.model.coded_messages import msg
@@ -188,6 +189,8 @@ class DriverContext:
     :meth:`Driver.run` brings it under the fence without restarting it. If ``adopt`` returns False or the driver fails,
     the adoption is rolled back through :meth:`Driver.detach`, and ``stop`` is never called.
     """
+    script_cgroup: Path | None = None
+    """The cgroup of the resource's scripts, if they must not run in that of the agent."""
 
 
 class Driver(ABC):

@@ -92,7 +92,7 @@ class DriverFactory:
         return ServicePaths(
             instance,
             cgroup=CompositeCgroup(base / GROUPS_DIR / instance.group / instance.name, external_paths),
-            helper_cgroup=Cgroup(base / AGENT_DIR / f"{instance.group}.{instance.name}"),
+            helper_cgroup=Cgroup(context.script_cgroup or base / AGENT_DIR / f"{instance.group}.{instance.name}"),
             records=self.records,
             outputs=self.outputs,
         )

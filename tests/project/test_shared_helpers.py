@@ -21,7 +21,6 @@ OWN_DEADLINES = {
     "guard/unmount.py:_find_or_kill_device_holders": "the guard imports as little as possible",
     "linux/disks/forced_unmount.py:release": "its layer is below hasys.util",
     "manager/protection/emergency.py:run": _LASTING_STATE,
-    "node/supervision/shutdown_drain.py:_wait_until_idle_without_majority": _LASTING_STATE,
     "portable/windows/files.py:replace": "its layer is below hasys.util",
     "portable/windows/services.py:_stop": "its layer is below hasys.util",
     "reconciler/network/connection_holds.py:drain": "its deadline must interrupt a scan",

@@ -104,6 +104,14 @@ def _list_run_directories(cluster: str) -> list[Path]:
     return [Path(custom)] if custom else sorted(Path("/run/hasys").glob(f"{cluster}-*"))
 
 
+async def request_operation(socket: Path, spec: pb.OperationSpec) -> pb.OperationStatus | None:
+    """Return the answer of the agent at this socket, or None if it is unreachable or has exited."""
+    with suppress(OSError, DecodeError):
+        if reply := await _exchange(socket, spec.SerializeToString()):
+            return pb.Operation.FromString(reply).status
+    return None
+
+
 async def _exchange(socket: Path, request: bytes) -> bytes:
     reader, writer = await asyncio.open_unix_connection(socket)
     with closing(writer):
@@ -155,9 +163,8 @@ class LocalClient:
         return operation
 
     async def _execute(self, operation: pb.Operation) -> pb.Operation:
-        with suppress(OSError, DecodeError):
-            if reply := await _exchange(self._state.socket, operation.spec.SerializeToString()):
-                return pb.Operation(metadata=operation.metadata, status=pb.Operation.FromString(reply).status)
+        if (status := await request_operation(self._state.socket, operation.spec)) is not None:
+            return pb.Operation(metadata=operation.metadata, status=status)
         raise Refused(
             msg("agent.operation_result_unknown", "the agent exited during the operation; the result is unknown")
         )

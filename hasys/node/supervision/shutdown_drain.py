@@ -1,4 +1,7 @@
-"""Move a node's groups to other nodes before it shuts down, with a single drain operation that has a time limit."""
+"""Move a node's groups to other nodes before it shuts down, with a single drain operation that has a time limit.
+
+If that fails, the groups are stopped where they are.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +53,7 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
         on_progress(msg("hand_over.result", "hand-over: {message}", message=result))
     except HasysError as error:
         on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
+        asyncio.run(_stop_remaining_groups(config, on_progress))
         with suppress(HasysError):
             asyncio.run(_demote_if_fenced(config, on_progress))
     if config.common_stop is not None:
@@ -64,6 +68,25 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
         with suppress(commands.CommandError):  # A systemd that does not respond must not fail the finished hand-over.
             if systemd.is_shutting_down():
                 arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
+
+
+async def _stop_remaining_groups(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    """Stop the groups that run or are frozen here in order. A failure is passed to ``on_progress``."""
+    from hasys.node.supervision.shutdown_stop import stop_groups
+
+    try:
+        async with guard.connect(config.guard_socket) as client:
+            groups = [group["group"] for group in (await client.status())["groups"] if group["planned"]]
+    except HasysError:
+        return  # The agent acts on no group without its guard.
+    if not groups:
+        return
+    try:
+        with closing(Notifier(os.environ.get("NOTIFY_SOCKET", ""))) as notifier:
+            await stop_groups(config, _keep_systemd_waiting(notifier, systemd.DEFAULT_HAND_OVER_SECONDS, on_progress))
+        on_progress(msg("hand_over.stopped", "hand-over: no longer running: {names}", names=", ".join(groups)))
+    except HasysError as error:
+        on_progress(msg("hand_over.stop_failed", "hand-over: the groups did not stop in order: {error}", error=error))
 
 
 async def _demote_if_fenced(config: NodeConfig, on_progress: ProgressCallback) -> None:
@@ -87,10 +110,9 @@ def _run_common_stop_command(stop_command: NodeCommand) -> str:
 
 
 async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCallback) -> str:
-    """Drain the node. Without a majority, keep trying until the leases have ended and the guard has fenced the groups.
+    """Drain the node. Without a majority, keep trying until the leases have ended.
 
-    The guard stops next, so nothing would end the programs of a group whose lease is still valid now. In a two-node
-    cluster, a lease does not end with the majority.
+    In a two-node cluster, a lease does not end with the majority.
     """
     attempts = Attempts(math.inf, _POLL_SECONDS)
     async for _ in attempts:
@@ -161,7 +183,7 @@ async def _drain_or_abort_on_quorum_loss(
     records the end of the operation.
     """
     drain = asyncio.create_task(run_operation(cluster, spec, timeout, on_progress=on_progress))
-    abandon = asyncio.create_task(_wait_until_idle_without_majority(cluster, config))
+    abandon = asyncio.create_task(_wait_until_idle_without_majority(cluster, config, on_progress))
     try:
         await asyncio.wait((drain, abandon), return_when=asyncio.FIRST_COMPLETED)
         if drain.done():
@@ -174,16 +196,18 @@ async def _drain_or_abort_on_quorum_loss(
         await asyncio.gather(drain, abandon, return_exceptions=True)
 
 
-async def _wait_until_idle_without_majority(cluster: Client, config: NodeConfig) -> None:
-    """Return when the majority has been gone for a while and the guard no longer lets any group run."""
+async def _wait_until_idle_without_majority(cluster: Client, config: NodeConfig, on_progress: ProgressCallback) -> None:
+    """Stop the groups when the majority has been gone for a while, and return unless it is back by then."""
     clock = asyncio.get_running_loop().time
     last_majority = clock()
     while True:
         await asyncio.sleep(_POLL_SECONDS)
         if await _has_majority(cluster):
             last_majority = clock()
-        elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS and not await _guard_permits_any_group(config):
-            return
+        elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS:
+            await _stop_remaining_groups(config, on_progress)
+            if not await _has_majority(cluster):
+                return
 
 
 async def _has_majority(cluster: Client) -> bool:
@@ -191,17 +215,6 @@ async def _has_majority(cluster: Client) -> bool:
         return (await cluster.status(timeout=_POLL_SECONDS)).cluster.quorum
     except HasysError:
         return False
-
-
-async def _guard_permits_any_group(config: NodeConfig) -> bool:
-    """Return whether the guard still lets a group run on this node.
-
-    In a two-node cluster a lease outlives the majority, and a graceful stop that has begun must get its full time.
-    """
-    try:
-        return bool(await _read_remaining_leases(config))
-    except HasysError:
-        return True
 
 
 async def _read_remaining_leases(config: NodeConfig) -> list[float]:

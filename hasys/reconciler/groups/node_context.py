@@ -8,6 +8,7 @@ from dataclasses import field
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.value_class import value_class
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -18,6 +19,7 @@ from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.resources.driver import Driver, DriverContext, Supervision
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.util.group_state_files import GroupState
+from hasys.v1 import objects_pb2 as pb
 
 
 @value_class
@@ -42,5 +44,10 @@ class NodeContext:
     has_leader: Callable[[], bool] = lambda: True
     local_stops: set[str] = field(default_factory=set)
     """The groups and farms that were stopped without a leader. See :mod:`hasys.reconciler.groups.local_stops`."""
+    is_shutting_down: Callable[[], bool] = lambda: False
+    """See :class:`hasys.reconciler.groups.local_stops.LocalShutdown`."""
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""
+
+    def get_stop_timeout(self, group: str) -> float:
+        return duration_field_seconds(self.cache.groups.get(group, pb.Group()).spec.failover, "stop_timeout")

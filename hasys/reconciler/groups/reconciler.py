@@ -47,7 +47,7 @@ from hasys.reconciler.groups.fence_plan_builder import (
 )
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reporter import GroupReporter
-from hasys.reconciler.groups.resource_runner import ResourceRunner
+from hasys.reconciler.groups.resource_runner import STOP_CHECK_SECONDS, ResourceRunner, StopProgress
 from hasys.reconciler.groups.restart import InPlaceRestart
 from hasys.reconciler.groups.teardown import GroupReleaser, detach_group
 from hasys.reconciler.network.connection_holds import LISTEN_GRACE_SECONDS, GroupConnectionHold
@@ -151,6 +151,9 @@ class GroupReconciler:
         self._monitor_suspension = Supervision.NORMAL
         self.handover_outcomes: dict[AdoptionPhase, str] = {}
         """The error of this node's part in a phase of an adoption, or "" once that part is complete."""
+        self.has_shut_down = False
+        """Whether the node is shutting down, and nothing of the group is left to stop."""
+        self._shutdown_progress = StopProgress()
 
     async def reconcile(self) -> float | None:
         """Take the next step towards the desired state.
@@ -159,7 +162,13 @@ class GroupReconciler:
         """
         set_log_context(self.name, self._epoch)
         self._reset_backoff_if_stable()
+        is_shutting_down = self._context.is_shutting_down()
         delay = await self._reconcile()
+        if is_shutting_down:
+            self.has_shut_down = self.is_stopped or self._adoption_phase() is AdoptionPhase.TAKING_OVER
+            delay = delay if self.has_shut_down else self._kill_overdue_resources()
+        else:
+            self.has_shut_down, self._shutdown_progress = False, StopProgress()
         await self._releaser.remove_unused_drop_ins(is_deleted=delay == FORGET)
         self.serving_epoch = self._epoch if self._has_fully_started_in_epoch() else 0
         if self.serving_epoch and not is_instance(self.name):
@@ -168,6 +177,18 @@ class GroupReconciler:
         self._record_local_state()
         await self._farm_readiness.report_readiness(self._epoch if self._is_running else 0, self._runners.values())
         return PERMIT_RETRY_SECONDS if delay is None and self._resources_to_retry() else delay
+
+    def _kill_overdue_resources(self) -> float:
+        """Enforce the stop timeout in place of a leader, and return the seconds until the next check.
+
+        Resources whose turn has not come still stop gracefully.
+        """
+        timeout = self._context.get_stop_timeout(self.name)
+        if self._shutdown_progress.measure_idle_time(self.conditions.values()) >= timeout:
+            for runner in self._runners.values():
+                if runner.stopping:
+                    runner.stop(force=True)
+        return STOP_CHECK_SECONDS
 
     @property
     def is_stopped(self) -> bool:
@@ -257,7 +278,7 @@ class GroupReconciler:
 
     @property
     def _is_stopped_locally(self) -> bool:
-        return farm_of(self.name) in self._context.local_stops
+        return farm_of(self.name) in self._context.local_stops or self._context.is_shutting_down()
 
     @property
     def conditions(self) -> dict[str, ResourceCondition]:
@@ -481,6 +502,8 @@ class GroupReconciler:
             if not self._continue_stopping_resources(force=True) and not abandon_stuck_disks(self._runners.values()):
                 return None  # Resources of an older epoch must be removed first.
             self._begin_epoch(desired)
+        if self._sent_plan is None and self._context.is_shutting_down():
+            await self._sync_runners(replace(desired, should_run=True))  # A new agent must first adopt what it stops.
         self._is_restarting = self._is_restarting and any(runner.is_present for runner in self._runners.values())
         await self._sync_runners(desired)
         self._context.replicas.reconcile_active(self.name)
@@ -611,6 +634,8 @@ class GroupReconciler:
         """Send the plan to the guard, which must have persisted what to undo before any resource acts."""
         runners = [runner for runner in self._runners.values() if self._is_restarting or not runner.gone]
         entries = plan_entries(runners) + restart_command_entries(self._context.cache, self._context.cleaner, self.name)
+        if self._context.is_shutting_down() and not any(runner.is_present for runner in runners):
+            entries = ()  # Otherwise the next boot would report that the node went down while it ran the group.
         unmount_timeout = max_unmount_timeout(self._context.cache.resources(self.name).values())
         plan = Plan(
             self.name,

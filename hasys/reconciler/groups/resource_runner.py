@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 
 import anyio
 from anyio.abc import TaskGroup
@@ -11,18 +12,35 @@ from hasys.api.schema.kinds import Resource
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.placement.start_order import StepState
-from hasys.resources.driver import Driver, State
+from hasys.resources.driver import Driver, ResourceCondition, State
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
 MIN_STOP_RETRY_SECONDS, MAX_STOP_RETRY_SECONDS = 0.05, 1.0
 """The bounds of the exponential backoff between attempts to stop a resource."""
+STOP_CHECK_SECONDS = 1.0
+"""The interval at which a stop that no leader watches is checked for progress."""
 
 _PROGRESS_BY_STATE = {
     State.RUNNING: StepState.UP,
     State.FAILED: StepState.FAILED,
 }
+
+
+class StopProgress:
+    """Measures how long a stop that no leader watches has made no progress."""
+
+    def __init__(self) -> None:
+        self._last: object = None
+        self._changed_at = 0.0
+
+    def measure_idle_time(self, conditions: Iterable[ResourceCondition]) -> float:
+        """Return the seconds since a call last saw a resource advance. This is 0 if the present call does."""
+        now, current = anyio.current_time(), [(condition.state, condition.progress) for condition in conditions]
+        if current != self._last:
+            self._last, self._changed_at = current, now
+        return now - self._changed_at
 
 
 class ResourceRunner:

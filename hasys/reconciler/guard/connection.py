@@ -78,7 +78,9 @@ class GuardConnection:
         self._released: dict[str, int] = {}
         self._overrides: dict[str, OverrideStarted] = {}
         self._tokens: frozenset[str] = frozenset()
-        self._frozen: set[str] = set()
+        self._frozen: dict[str, float] = {}
+        """The time at which this agent first saw each group frozen."""
+        self._stopping: set[str] = set()
         self._serving: dict[str, protocol.ReportServing] = {}
 
     @property
@@ -125,6 +127,22 @@ class GuardConnection:
     def is_frozen(self, group: str) -> bool:
         """Return whether the guard has frozen the group. Its programs and replicated directories do not answer then."""
         return group in self._frozen
+
+    def get_frozen_seconds(self, group: str) -> float:
+        return anyio.current_time() - self._frozen[group]
+
+    def is_thawed_to_stop(self, group: str) -> bool:
+        """Return whether the programs of a group run only to stop. The group still counts as frozen."""
+        return group in self._stopping
+
+    async def thaw_to_stop(self, group: str, script_cgroup: str) -> None:
+        """See :class:`hasys.guard.protocol.ThawToStop`."""
+        await self._require_client().submit(protocol.ThawToStop(group, script_cgroup))
+        self._stopping |= {group} & self._frozen.keys()
+
+    async def end_frozen(self, group: str, cause: str) -> None:
+        """See :class:`hasys.guard.protocol.EndFrozen`."""
+        await self._require_client().submit(protocol.EndFrozen(group, cause))
 
     def plan_of(self, group: str) -> Plan | None:
         """Return the guard's fence plan: the group's addresses, processes and mounts that may exist here."""
@@ -304,7 +322,8 @@ class GuardConnection:
         self._released = dict(snapshot.released)
         self._overrides = {override.group: override for override in snapshot.overrides}
         self._tokens = snapshot.tokens
-        self._frozen = set(snapshot.frozen)
+        self._frozen = {group: self._frozen.get(group, anyio.current_time()) for group in snapshot.frozen}
+        self._stopping = set(snapshot.stopping)
         self._set_has_leader(snapshot.lease_valid)
         self._reports_raised += bool(snapshot.override_reports or snapshot.fence_reports)
         log.info(
@@ -316,7 +335,8 @@ class GuardConnection:
 
     def _on_event(self, event: GuardEvent) -> None:
         if isinstance(event, Permitted | Revoked) and event.group in self._frozen:
-            self._frozen.remove(event.group)
+            del self._frozen[event.group]
+            self._stopping.discard(event.group)
             self._wake(None)
         match event:
             case Permitted(group, epoch):

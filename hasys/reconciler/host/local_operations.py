@@ -41,7 +41,11 @@ _Type = pb.OperationSpec
 
 
 class LocalOperations:
-    """Shows and operates the groups that this node holds. ``run_command`` carries out an operation of type Run."""
+    """Shows and operates the groups that this node holds.
+
+    ``run_command`` carries out an operation of type Run. A Drain announces the shutdown of this node, and is answered
+    at once with the state that ``shut_down`` returns.
+    """
 
     def __init__(
         self,
@@ -50,9 +54,10 @@ class LocalOperations:
         groups: Mapping[str, GroupReconciler],
         stops: LocalStops,
         run_command: Callable[[str, pb.OperationSpec], Awaitable[pb.RunResult]],
+        shut_down: Callable[[], pb.OperationStatus],
     ) -> None:
         self._socket, self._context, self._groups = socket, context, groups
-        self._stops, self._run_command = stops, run_command
+        self._stops, self._run_command, self._shut_down = stops, run_command, shut_down
 
     async def run(self) -> None:
         """Serve until cancelled. The groups do not depend on the socket, so its failure does not end the agent."""
@@ -103,7 +108,9 @@ class LocalOperations:
         return listing
 
     async def execute(self, spec: pb.OperationSpec) -> pb.Operation:
-        """Carry out an operation, and return it in a final state."""
+        """Carry out an operation and return it. Except for a Drain, its state is final."""
+        if spec.type == _Type.Drain:
+            return pb.Operation(spec=spec, status=self._shut_down())
         status = pb.OperationStatus(state="Failed")
         try:
             if self._context.has_leader():

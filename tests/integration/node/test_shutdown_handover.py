@@ -90,17 +90,17 @@ def script_guard(monkeypatch: pytest.MonkeyPatch, is_permitted: Callable[[], boo
     """Replace the guard with one that has the group web."""
 
     async def status() -> dict[str, object]:
-        return {"groups": [{"group": "web", "permitted": is_permitted(), "remaining_ms": 0}]}
+        return {"groups": [{"group": "web", "planned": None, "permitted": is_permitted(), "remaining_ms": 0}]}
 
     monkeypatch.setattr(shutdown_drain.guard, "connect", lambda *_, **__: nullcontext(SimpleNamespace(status=status)))
     monkeypatch.setattr(shutdown_drain, "_POLL_SECONDS", 0.001)
 
 
-def test_node_without_majority_stops_only_after_its_guard_has_fenced_the_groups(
+def test_node_without_majority_tries_to_drain_until_its_leases_have_ended(
     local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     local_cluster.connect_error = Unreached("no server reached")
-    answers = [True, True, False]
+    answers = [True, True, False, False]
     script_guard(monkeypatch, lambda: answers.pop(0))
     hand_over(load(cluster_dir / "n1"))
     assert answers == []

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import asyncio
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -16,22 +14,18 @@ from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster, web_group
 
 
-def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, lease_until: float) -> float:
+def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, stop_seconds: float) -> float:
     """Return how long n1 waits for a drain that is stored and never ends."""
     cluster = FakeCluster()
     cluster.put(web_group())
     cluster.view.cluster.quorum = majority
 
-    @asynccontextmanager
-    async def connect(_socket: Path, timeout: float) -> AsyncIterator[SimpleNamespace]:
-        async def status() -> dict[str, object]:
-            return {"groups": [{"permitted": virtual_time.now() < lease_until, "remaining_ms": 0}]}
-
-        yield SimpleNamespace(status=status)
+    async def stop_groups(*_: object) -> None:
+        await asyncio.sleep(stop_seconds)
 
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._create_client", lambda _config: cluster)
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._extend_shutdown_timeout", lambda *_: None)
-    monkeypatch.setattr("hasys.guard.client.connect", connect)
+    monkeypatch.setattr(shutdown_drain, "_stop_remaining_groups", stop_groups)
 
     async def shut_down() -> float:
         with pytest.raises(HasysError):
@@ -42,15 +36,15 @@ def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majorit
 
 
 @pytest.mark.parametrize(
-    ("majority", "lease_until", "expected"),
+    ("majority", "stop_seconds", "expected"),
     [
-        pytest.param(False, 1.0, 5.0, id="ends soon once the majority and the lease are gone"),
-        pytest.param(False, 40.0, 40.0, id="waits while a group may still be stopping in order"),
+        pytest.param(False, 0.0, 5.0, id="ends soon once the majority is gone"),
+        pytest.param(False, 35.0, 40.0, id="waits until the groups have stopped in order"),
         pytest.param(True, 1.0, 70.0, id="waits for the stop timeout while there is a majority"),
     ],
 )
-def test_shutdown_waits_for_drain_only_while_it_has_majority_or_lease(
-    cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, majority: bool, lease_until: float, expected: float
+def test_shutdown_waits_for_drain_only_while_it_has_majority_or_stops_groups(
+    cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, majority: bool, stop_seconds: float, expected: float
 ) -> None:
-    elapsed = shutdown_time(cluster_dir, monkeypatch, majority=majority, lease_until=lease_until)
+    elapsed = shutdown_time(cluster_dir, monkeypatch, majority=majority, stop_seconds=stop_seconds)
     assert elapsed == pytest.approx(expected, abs=1.0)

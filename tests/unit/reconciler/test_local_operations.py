@@ -29,7 +29,7 @@ class Survivor:
         agent.context = replace(agent.context, has_leader=lambda: self.has_leader)
         store: Any = self
         self.stops = LocalStops(directory / "stopped", agent.context, store, lambda: agent.queue.wake("web"))
-        self.operations = LocalOperations(directory / "socket", agent.context, agent.groups, self.stops, store)
+        self.operations = LocalOperations(directory / "socket", agent.context, agent.groups, self.stops, store, store)
 
     async def get_group(self, name: str) -> pb.Group:
         return self.agent.cache.groups[name]
