@@ -277,6 +277,8 @@ class State:
     """Rises while the work that a promotion has to wait for advances: an inspection, or a batch from another site."""
     records_changes: bool = field(default=False, metadata={"omit_empty": True})
     """Whether the worker serves clone processes. An older one only understands :class:`Freeze`."""
+    is_broken: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether an idle worker has failed to open its replica, and is not merely still inspecting it."""
 
 
 @dataclass(frozen=True, slots=True)

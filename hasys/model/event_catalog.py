@@ -617,6 +617,13 @@ _REASONS = (
         "node shows what it wrote.",
     ),
     EventReason(
+        "ReplicaDamaged", W, "{group}: a file of the replica on {node} cannot be trusted: {cause}",
+        meaning="A file that hasys keeps for a replicated directory has a wrong checksum, is missing, or is older "
+        "than what hasys wrote. The cause says whether hasys repairs the replica or refuses to use it.",
+        advice="Check the disk of that node, and whether it was restored from a snapshot. `hasys data status` shows "
+        "whether the replica needs a rebuild.",
+    ),
+    EventReason(
         "DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}",
         meaning="hasys took data out of use and could not prove that it exists elsewhere, so it kept the data.",
         advice="On that node, run `hasys data quarantine inspect ID`, and recover what you need. To put a whole "

@@ -15,7 +15,7 @@ from hasys.directories.protocol.batch_apply import BatchApplier
 from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, Spool
 from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
-from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError
+from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError, SpoolDamagedError
 from hasys.model.coded_messages import msg
 
 MAX_APPLY_ATTEMPTS = 10
@@ -137,10 +137,15 @@ class AsyncReceiver:
         """Apply a complete batch that an earlier worker left in the spool, and discard anything else."""
         if not self._spool.sealed:
             return self._spool.clear()
-        last = self._spool.last_message()
+        try:
+            last = self._spool.last_message()
+        except SpoolDamagedError:  # If a part was applied, the replica stays inconsistent until a resync.
+            return self._spool.clear()
         metadata = self._replica.metadata_store.metadata
         if not isinstance(last, CommitBatch) or last.generation < metadata.floor:
             return self._spool.clear()  # a newer primary has used this replica since
+        if last.node == metadata.clock and last.time < metadata.until:
+            return self._spool.clear()  # This batch would undo later ones.
         self._commit = last
         return self._start_apply()
 
@@ -172,6 +177,10 @@ class AsyncReceiver:
         try:
             if self._applier.step():
                 return True
+        except SpoolDamagedError as e:
+            self._applier = None
+            self._abandon_batch(str(e))
+            return False
         except ApplyError as e:
             self.apply_error, self._is_object_missing, self._applier = str(e), isinstance(e, ObjectMissingError), None
             return False
@@ -190,12 +199,11 @@ class AsyncReceiver:
         if self._failures < MAX_APPLY_ATTEMPTS:
             self._create_applier()
         else:
-            self._spool.clear(
-                partial(
-                    self._on_failed,
-                    msg("directory_replica.batch_failed", "cannot apply the batch: {error}", error=self.apply_error),
-                )
-            )
+            self._abandon_batch(self.apply_error)
+
+    def _abandon_batch(self, error: str) -> None:
+        reason = msg("directory_replica.batch_failed", "cannot apply the batch: {error}", error=error)
+        self._spool.clear(partial(self._on_failed, reason))
 
     def _on_applied(self, error: str) -> None:
         """Empty the staging directory and restart the log, now that the applied batch is durable."""

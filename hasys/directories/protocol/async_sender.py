@@ -32,7 +32,7 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.page_digest_diff import BlockFilter
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
-from hasys.directories.protocol.storage_interfaces import ApplyError
+from hasys.directories.protocol.storage_interfaces import ApplyError, SpoolDamagedError
 from hasys.directories.protocol.wire import pack
 from hasys.model.coded_messages import msg
 
@@ -422,9 +422,13 @@ class AsyncSender:
 
     def _send_next_spooled_messages(self) -> int:
         sent = 0
-        for message in islice(self._unsent, MESSAGES_PER_STEP):
-            self._send_message(message)
-            sent += ENTRY_BYTES + (len(message.data) if type(message) is Written else 0)
+        try:
+            for message in islice(self._unsent, MESSAGES_PER_STEP):
+                self._send_message(message)
+                sent += ENTRY_BYTES + (len(message.data) if type(message) is Written else 0)
+        except SpoolDamagedError as e:
+            self._abort_batch(str(e))
+            return 1
         self.bytes_left = max(0, self.bytes_left - sent)
         if not sent:
             self.phase = BatchPhase.AWAITING_CHECKPOINT

@@ -122,10 +122,10 @@ class Spool(Protocol):
         """Append a message. Return False if it does not fit, in which case the contents are unusable."""
 
     def read(self, start: int = 0) -> Iterator[ToReceiver]:
-        """Yield the messages in order, except for the first ``start`` ones."""
+        """Yield the messages in order, except for the first ``start`` ones. Raises ``SpoolDamagedError``."""
 
     def last_message(self) -> ToReceiver | None:
-        """Return the last message of a sealed spool, if there is one."""
+        """Return the last message of a sealed spool, if there is one. Raises ``SpoolDamagedError``."""
 
     def seal(self, on_done: Callback) -> None:
         """Finish the spool, and call ``on_done`` once it is as durable as the replica itself."""

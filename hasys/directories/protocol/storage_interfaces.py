@@ -48,6 +48,13 @@ class IdMismatchError(ApplyError):
     """A name belongs to a different object than it does on the primary."""
 
 
+class SpoolDamagedError(HasysError):
+    """A spool does not contain what was written to it."""
+
+    def __init__(self) -> None:
+        super().__init__(msg("directory_replica.spool_damaged", "the spooled changes are damaged"))
+
+
 class DigestDepth(IntEnum):
     """What the digest of an object covers."""
 

@@ -27,6 +27,7 @@ from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.incarnation import IncarnationTracker, birth_time, is_unique
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
+from hasys.directories.storage.serial_file import SerialFile, Serials
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.verification_file import VerificationFile
 from hasys.directories.storage.write_intent_log import IntentLogFile
@@ -34,7 +35,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.util import dataclass_json
-from hasys.util.files import ensure_private_directory, replace_file
+from hasys.util.files import ensure_private_directory, replace_file, sync_directory
 
 MAX_SPOOL_BYTES = 10 << 30
 """The maximum size of an outgoing spool. Changes that do not fit are sent directly."""
@@ -112,6 +113,10 @@ def lag_file(data_dir: Path, group: str) -> Path:
     return marker_file(data_dir, group).with_suffix(".site")
 
 
+class ReplicaLostError(Refused):
+    """The node has had a replica, but its metadata is missing, damaged or outdated."""
+
+
 class OpenReplica:
     """A replica that this process holds until it exits.
 
@@ -126,13 +131,15 @@ class OpenReplica:
         run_dir: Path,
         on_failed: Callable[[str], None],
         on_layout_mismatch: Callable[[], None] = lambda: None,
+        on_damage: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Open and lock the replica. Raises :class:`Refused` and ``OSError``.
 
         ``on_failed`` is called when a failure ends the replica's incarnation. ``on_layout_mismatch`` is called when a
-        primary has other directories.
+        primary has other directories. ``on_damage`` is told of each damaged file, and of how it is repaired.
         """
         self.settings = settings
+        self._on_failed, self._on_damage = on_failed, on_damage
         directories = sorted(settings.directories, key=lambda entry: entry.name)
         if not directories:
             raise Refused(msg("directory_replica.no_directories", "the group has no replicated directory"))
@@ -155,6 +162,7 @@ class OpenReplica:
         self._lag = read_lag(Path(settings.data_dir), settings.group)
         self._marker_written = marker == ReplicaMarker(self._metadata_path)
         self.incarnation = incarnation_tracker_for(run_dir, settings.group)
+        self.serial_file = serial_file_for(Path(settings.data_dir), settings.group)
         self._roots: dict[str, int] = {}
         self._mount_ids: dict[str, int] = {}
         with ExitStack() as undo:  # a descriptor left open would prevent unmounting the disk
@@ -178,11 +186,18 @@ class OpenReplica:
             self._metadata_writer = MetadataWriter(loop, on_failed)
             self._background_writer = MetadataWriter(loop, on_failed)
             """Does the work that must not delay the write-intent log, for which the application waits."""
-            self._open_metadata(directories, self._metadata_writer, undo)
+            self._open_metadata(directories, undo, is_expected=marker is not None)
             self._layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
             self._new_layout: layout.Layout | None = None
             """A layout that is stored once the log covers its differences from the stored one."""
             stored_layout = layout.read_layout(self._layout_file)
+            has_left = marker is not None and marker.left
+            is_log_void = has_left or self.log.is_damaged or not self.metadata_file.initialized
+            if self.metadata_file.initialized:
+                self._report_damage(has_layout=stored_layout is not None)
+                if is_log_void:  # The evidence is about to be overwritten.
+                    layout.invalidate_layout(self._layout_file)
+                self._write_marker()
             self.verification_file = VerificationFile(self._metadata_fd, loop)
             self.write_tracker = sole_writer_tracking.WriteTracker(
                 run_dir, settings.group, directories, self._roots, undo
@@ -200,14 +215,21 @@ class OpenReplica:
             self.replica = LocalReplica(
                 settings.node, self.incarnation.name(self._mount_ids), self.virtual_root, self.log, self.metadata_file
             )
-            self._handle_layout_change(stored_layout, left=marker is not None and marker.left)
-            undo.pop_all()
+            if self.metadata_file.lacks_copy:
+                self.metadata_file.write(self.metadata_file.metadata, lambda: None)
+            self._handle_layout_change(None if is_log_void else stored_layout, left=has_left)
+            self._descriptors = undo.pop_all()
 
-    def _open_metadata(
-        self, directories: Sequence[Directory], metadata_writer: MetadataWriter, undo: ExitStack
-    ) -> None:
-        """Open and lock the metadata file and the log. ``undo`` closes them again."""
-        settings = self.settings
+    def close(self) -> None:
+        """Release a replica that has no write in progress. A worker exits instead."""
+        self._descriptors.close()
+
+    def _open_metadata(self, directories: Sequence[Directory], undo: ExitStack, *, is_expected: bool) -> None:
+        """Open and lock the metadata file and the log. ``undo`` closes them again.
+
+        ``is_expected`` means that the node has had a replica.
+        """
+        settings, writer, serials = self.settings, self._metadata_writer, self.serial_file.serials
 
         for fd in self._roots.values():
             os.makedirs(f"/proc/self/fd/{fd}/{METADATA_DIR}", 0o700, exist_ok=True)
@@ -217,12 +239,9 @@ class OpenReplica:
         self._metadata_fd = os.open(METADATA_DIR, flags, dir_fd=self._roots[directories[0].name])
         undo.callback(os.close, self._metadata_fd)
         # A boot protects only a replica that has a marker, so the marker must exist before the replica is in sync.
-        self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer, self._try_to_write_marker)
+        self.metadata_file = MetadataFile(self._metadata_fd, writer, self._try_to_write_marker, serials.metadata)
         undo.callback(self.metadata_file.close)
-        if not self.metadata_file.initialized:
-            self.metadata_file.metadata = ReplicaMetadata(settings.identity)
-        elif self.metadata_file.metadata.identity != settings.identity:
-            other_identity = self.metadata_file.metadata.identity
+        if (other_identity := self.metadata_file.metadata.identity) not in ("", settings.identity):
             raise Refused(
                 msg(
                     "directory_replica.foreign",
@@ -234,14 +253,59 @@ class OpenReplica:
                     metadata_dir=METADATA_DIR,
                 )
             )
-        self.log = IntentLogFile(self._metadata_fd, metadata_writer)
+        if not self.metadata_file.initialized:
+            if is_expected:
+                # Only the lost metadata could tell whether this node has acknowledged writes without the others.
+                raise ReplicaLostError(
+                    msg(
+                        "directory_replica.metadata_damaged",
+                        "{path} is damaged or outdated; mount the right disk, or remove {marker_file} to have its "
+                        "files compared with another replica, or to be able to force a failover to them",
+                        path=self._own_path("notes"),
+                        marker_file=self._marker_file,
+                    )
+                )
+            self.metadata_file.allocate()
+            self.metadata_file.metadata = ReplicaMetadata(settings.identity)
+        self.log = IntentLogFile(self._metadata_fd, writer, serials.log)
         undo.callback(self.log.close)
+
+    def _own_path(self, name: str) -> str:
+        return f"{self._metadata_path}/{METADATA_DIR}/{name}"
+
+    def _report_damage(self, *, has_layout: bool) -> None:
+        """Report the damaged files of a replica whose metadata is usable."""
+        # An earlier release, which has stored no serial numbers, invalidates the layout by removing it.
+        may_lack_layout = layout.is_invalidated(self._layout_file) or not (
+            self._layout_file.exists() or any(self.serial_file.serials)
+        )
+        for name, is_damaged in (("lists", self.log.is_damaged), ("shape", not (has_layout or may_lack_layout))):
+            if is_damaged:
+                self._on_damage(
+                    msg(
+                        "directory_replica.damage_compared",
+                        "{path} is damaged, missing or outdated, so all files are compared with the other replicas",
+                        path=self._own_path(name),
+                    )
+                )
+        for path, is_damaged in (
+            (self._own_path("notes"), self.metadata_file.has_lost_copy),
+            (self.serial_file.path, self.serial_file.is_damaged),
+        ):
+            if is_damaged:
+                self._on_damage(
+                    msg("directory_replica.damage_rewritten", "{path} was damaged, and is written again", path=path)
+                )
+
+    def confirmed_serials(self) -> Serials:
+        """Return the numbers for :attr:`serial_file`. Any thread may call this."""
+        return Serials(self.metadata_file.confirmed_serial, self.log.confirmed_serial)
 
     def _handle_layout_change(self, old: layout.Layout | None, *, left: bool) -> None:
         """Extend the log to the directories and paths that are replicated from now on.
 
-        If the node had left the group, or the files were moved to another disk, the log says nothing about any file. A
-        full resync then preserves all replaced files.
+        Without the ``old`` layout, or if the files were moved to another disk, the log says nothing about any file. A
+        full resync then preserves all replaced files. ``left`` means that the node had left the group.
         """
         new = {
             directory.name: layout.DirectoryLayout(sorted(directory.exclude), self._birth_times[directory.name])
@@ -249,12 +313,11 @@ class OpenReplica:
         }
         self._layout = new
         self.virtual_root.on_skipped_changed = self._store_replicated_layout
-        if new == old and not left:
+        if new == old:
             return
         added = sorted(new.keys() - (old or {}).keys())
         if (
-            left
-            or old is None
+            old is None
             or not layout.is_same_replica(old, new)
             or not self._can_extend_log()
             or any(self.disks[name].list_names(STAGING) for name in added)
@@ -281,11 +344,11 @@ class OpenReplica:
         """Keep the directories that the primary lacks out of the stored layout, so that they still count as added."""
 
         def store() -> None:
-            if self._layout_file.exists():  # Its absence demands a full comparison.
+            if layout.read_layout(self._layout_file) is not None:  # Its absence demands a full comparison.
                 try:
                     layout.write_layout(self._layout_file, self._replicated_layout())
                 except OSError:
-                    self._layout_file.unlink()
+                    layout.invalidate_layout(self._layout_file)
 
         self.log.add((), store)
 
@@ -397,14 +460,22 @@ class OpenReplica:
 
     def incoming_spool(self) -> SpoolFile:
         """Return the spool for batches from another site. It leaves half of the free space for applying them."""
-        return SpoolFile(self._metadata_fd, _INCOMING_SPOOL, self._metadata_writer, 0.5, sys.maxsize)
+        return self._open_spool(_INCOMING_SPOOL, self._metadata_writer, 0.5, sys.maxsize)
 
     def outgoing_spool(self, node: str) -> SpoolFile:
         """Return the spool for batches to a node at another site.
 
         It leaves most of the free space to the application.
         """
-        return SpoolFile(self._metadata_fd, f"round-{node}", self._background_writer, 0.1, MAX_SPOOL_BYTES)
+        return self._open_spool(f"round-{node}", self._background_writer, 0.1, MAX_SPOOL_BYTES)
+
+    def _open_spool(self, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> SpoolFile:
+        text = msg(
+            "directory_replica.damage_resent",
+            "{path} is damaged, so its changes are sent to the other site again",
+            path=self._own_path(name),
+        )
+        return SpoolFile(self._metadata_fd, name, writer, share, max_bytes, partial(self._on_damage, text))
 
     def stall_detectors(self) -> Sequence[DiskStallDetector]:
         """Return a stall detector for each disk that holds one of the directories."""
@@ -420,9 +491,7 @@ class OpenReplica:
         """Force a new incarnation and a full comparison, because other programs may have written to the replica."""
         self.write_tracker.record_read_only_mount_lost()
         self._new_layout = None
-        with suppress(FileNotFoundError):
-            os.unlink("shape", dir_fd=self._metadata_fd)
-        os.fsync(self._metadata_fd)
+        layout.invalidate_layout(self._layout_file)
         self.incarnation.end()
 
     def _migrate_metadata(self, path: str, target_fd: int) -> None:
@@ -430,7 +499,7 @@ class OpenReplica:
         try:
             metadata = Path(path, METADATA_DIR, "notes").read_bytes()
         except FileNotFoundError:
-            raise Refused(
+            raise ReplicaLostError(
                 msg(
                     "directory_replica.metadata_lost",
                     "the replica in {path} is missing; mount its disk, or remove {marker_file} if the disk is new",
@@ -441,29 +510,41 @@ class OpenReplica:
         metadata_dir = Path(f"/proc/self/fd/{target_fd}", METADATA_DIR)
         ensure_private_directory(metadata_dir)
         # Without the layout, the log is cleared. The metadata comes last, because it completes the migration.
-        (metadata_dir / "shape").unlink(missing_ok=True)
+        replace_file(metadata_dir / "shape", b"")
         with suppress(OSError):
-            for name in () if Path(path, METADATA_DIR, _INCOMING_SPOOL).exists() else ("lists", "shape"):
+            for name in ("lists",) if Path(path, METADATA_DIR, _INCOMING_SPOOL).exists() else ("lists", "shape"):
                 replace_file(metadata_dir / name, Path(path, METADATA_DIR, name).read_bytes())
         replace_file(metadata_dir / "notes", metadata)
         standby_read_only_mount.unmount(path, fail_if_busy=True)
         self._old_metadata_path = path
 
-    def _try_to_write_marker(self) -> None:
+    def _try_to_write_marker(self) -> bool:
         try:
-            self.write_replica_exists_marker()
-        except OSError:  # The worker tries again, and handles the error then.
-            self._marker_written = False
+            self._write_marker()
+        except Refused as e:
+            self._on_failed(str(e))
+        return self._marker_written
 
-    def write_replica_exists_marker(self) -> None:
-        """Record on the node's own disk that it has a replica, once the replica has metadata."""
-        if self.metadata_file.initialized and not self._marker_written:
-            self._marker_written = True
+    def _write_marker(self) -> None:
+        """Record on the node's own disk that it has a replica, whose metadata is durable. Raises :class:`Refused`."""
+        if self._marker_written:
+            return
+        try:
             ensure_private_directory(self._marker_file.parent)
             replace_file(self._marker_file, dataclass_json.encode(ReplicaMarker(self._metadata_path)))
-            for name in _METADATA_FILES if self._old_metadata_path else ():
-                with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
-                    Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
+        except OSError as e:
+            raise Refused(
+                msg(
+                    "directory_replica.marker_failed",
+                    "cannot record the replica in {path}: {output}; check that disk",
+                    path=self._marker_file,
+                    output=e.strerror,
+                )
+            ) from None
+        self._marker_written = True
+        for name in _METADATA_FILES if self._old_metadata_path else ():
+            with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
+                Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
 
 
 def _is_empty(root: int) -> bool:
@@ -515,6 +596,19 @@ def find_metadata_directory(data_dir: Path, group: str) -> str:
 def marker_file(data_dir: Path, group: str) -> Path:
     """Return the path of the file that records that this node has a replica of the group."""
     return data_dir / "directories" / f"{group}.known"
+
+
+def remove_marker(data_dir: Path, group: str) -> None:
+    """Forget that this node has had a replica of the group. Raises ``OSError``."""
+    for file in (marker_file(data_dir, group), serial_file_for(data_dir, group).path):
+        if file.exists():
+            file.unlink()
+            sync_directory(file.parent)
+
+
+def serial_file_for(data_dir: Path, group: str) -> SerialFile:
+    """Return the file that records how far the replica's own files have been written."""
+    return SerialFile(marker_file(data_dir, group).with_suffix(".serials"))
 
 
 def incarnation_tracker_for(run_dir: Path, group: str) -> IncarnationTracker:

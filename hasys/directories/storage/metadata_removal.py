@@ -12,7 +12,7 @@ from pathlib import Path
 from hasys.directories.clone import location as clones
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import METADATA_DIR
-from hasys.directories.storage.local_replica import marker_file
+from hasys.directories.storage.local_replica import remove_marker
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -46,11 +46,8 @@ def remove_metadata(
         (directory / "notes").unlink(missing_ok=True)  # Without it, no worker trusts what a crash leaves of the rest.
         remove_tree(str(directory))
         sync_directory(directory.parent)
-    marker = marker_file(data_dir, group)
-    # A later group of this name would otherwise wait for a disk with the replica.
-    if marker.exists() and not keeps_replica:
-        marker.unlink()
-        sync_directory(marker.parent)
+    if not keeps_replica:  # A later group of this name would otherwise wait for a disk with the replica.
+        remove_marker(data_dir, group)
 
 
 def not_released_error(name: str, node: str) -> Refused:

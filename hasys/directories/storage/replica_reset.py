@@ -12,8 +12,8 @@ from pathlib import Path
 
 from hasys.directories.control_protocol import Settings
 from hasys.directories.paths import METADATA_DIR
-from hasys.directories.storage import standby_read_only_mount
-from hasys.directories.storage.local_replica import incarnation_tracker_for, marker_file
+from hasys.directories.storage import layout, standby_read_only_mount
+from hasys.directories.storage.local_replica import incarnation_tracker_for, remove_marker, serial_file_for
 from hasys.directories.storage.metadata_file import read_stored_metadata
 from hasys.model.coded_messages import msg
 from hasys.util.files import sync_directory
@@ -27,7 +27,8 @@ _REUSABLE_PREFIXES = ("kept-", "whole-", "gone-", "aside", "spare", "snapshot", 
 def reset_replica(settings: Settings, run_dir: Path) -> None:
     """Force a full resync that quarantines every differing file. No worker may be running.
 
-    Metadata that belongs to another group or cannot be read is quarantined. Raises ``Refused`` or ``OSError``.
+    Metadata that belongs to another group, is outdated or cannot be read is quarantined.
+    Raises ``Refused`` or ``OSError``.
     """
     with ExitStack() as stack:
         roots = {}
@@ -37,24 +38,22 @@ def reset_replica(settings: Settings, run_dir: Path) -> None:
             roots[directory.name], _ = standby_read_only_mount.open_underlying_directory(directory.path)
             stack.callback(os.close, roots[directory.name])
         incarnation_tracker_for(run_dir, settings.group).end()
-        has_metadata = False
+        has_metadata, serials = False, serial_file_for(Path(settings.data_dir), settings.group).serials
         for directory in settings.directories:
             metadata_dir = Path(f"/proc/self/fd/{roots[directory.name]}", METADATA_DIR)
             if not metadata_dir.is_dir():
                 continue
-            metadata = read_stored_metadata(metadata_dir)
+            metadata = read_stored_metadata(metadata_dir, serials.metadata)
             if metadata is not None and metadata.identity == settings.identity:
                 has_metadata = True
-                for name in ("shape", "round"):  # The layout, and a batch that would declare the replica consistent.
-                    (metadata_dir / name).unlink(missing_ok=True)
+                layout.invalidate_layout(metadata_dir / "shape")
+                (metadata_dir / "round").unlink(missing_ok=True)  # This batch would declare the replica consistent.
             elif (metadata_dir / "notes").exists():
                 origin = Origin("ReplicatedDirectory", settings.group, directory.name, directory.path, _REASON)
                 _quarantine_metadata(metadata_dir, origin, Quarantine(Path(settings.data_dir) / "quarantine"))
             sync_directory(metadata_dir)
-    marker = marker_file(Path(settings.data_dir), settings.group)
-    if not has_metadata and marker.exists():  # The administrator has confirmed that the disk is new.
-        marker.unlink()
-        sync_directory(marker.parent)
+    if not has_metadata:  # The administrator has confirmed that the disk is new.
+        remove_marker(Path(settings.data_dir), settings.group)
 
 
 def _quarantine_metadata(metadata_dir: Path, origin: Origin, quarantine: Quarantine) -> None:

@@ -1,4 +1,8 @@
-"""The spool file for a batch, stored next to the replica metadata on both the sending and the receiving side."""
+"""The spool file for a batch, stored next to the replica metadata on both the sending and the receiving side.
+
+Each chunk has a checksum, which is verified before any of its messages is used. A sealed spool keeps its checksums in a
+second file, because earlier releases expect nothing but messages in the first.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +13,21 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import islice
+from struct import Struct
 from typing import cast
+from zlib import crc32
 
+from hasys.directories.fs.syscalls import write_all
 from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.messages import ToReceiver
+from hasys.directories.protocol.storage_interfaces import SpoolDamagedError
 from hasys.directories.protocol.wire import FrameDecoder, pack
 from hasys.directories.storage.metadata_writer import MetadataWriter
 
 _CHUNK_BYTES = 1 << 20
-"""The size of one read, and the amount that is written between two checks of the free space."""
+"""A chunk ends with the message with which it reaches this size. The free space is checked after each chunk."""
+_CHUNK = Struct(">QI")
+"""The offset at which a chunk ends, and its checksum."""
 
 
 class SpoolFile:
@@ -25,14 +35,24 @@ class SpoolFile:
     it is sealed.
     """
 
-    def __init__(self, dir_fd: int, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> None:
+    def __init__(
+        self,
+        dir_fd: int,
+        name: str,
+        writer: MetadataWriter,
+        share: float,
+        max_bytes: int,
+        on_damage: Callback = lambda: None,
+    ) -> None:
         """Open the spool in the replica's ``.hasys`` directory, ``dir_fd``. Raises ``OSError``.
 
-        The spool may use the fraction ``share`` of the free space, up to ``max_bytes``.
+        The spool may use the fraction ``share`` of the free space, up to ``max_bytes``. ``on_damage`` is called in the
+        thread that reads a damaged spool.
         """
         self.size = 0
         self._dir_fd = dir_fd
-        self._name, self._temp_name = name, f"{name}.new"
+        self._name, self._temp_name, self._sums_name = name, f"{name}.new", f"{name}.sums"
+        self._on_damage = on_damage
         self._writer = writer
         self._share, self._max_bytes = share, max_bytes
         self._checked_size = 0
@@ -40,6 +60,8 @@ class SpoolFile:
         self._count = 0
         self._index = [(0, 0)]
         """The number and the offset of one message in each chunk that this process has written."""
+        self._chunks: list[tuple[int, int | None]] = []
+        """The end and the checksum of each chunk. The last one grows with each message."""
         self._last_message: ToReceiver | None = None
         with suppress(FileNotFoundError):  # it is unknown how much of an unsealed spool is on disk
             unsealed = os.open(self._temp_name, os.O_PATH | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
@@ -50,7 +72,16 @@ class SpoolFile:
         with suppress(FileNotFoundError):
             self._fd = os.open(name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
             self.size = os.fstat(self._fd).st_size
+            self._chunks = self._read_checksums()
         self.sealed = self._fd >= 0
+
+    def _read_checksums(self) -> list[tuple[int, int | None]]:
+        try:
+            with open(self._sums_name, "rb", opener=partial(os.open, dir_fd=self._dir_fd)) as file:
+                content = file.read()
+        except FileNotFoundError:  # An earlier release has sealed the spool, or the disk was full.
+            return [(end, None) for end in (*range(_CHUNK_BYTES, self.size, _CHUNK_BYTES), self.size) if end]
+        return [] if len(content) % _CHUNK.size else list(_CHUNK.iter_unpack(content))
 
     def close(self) -> None:
         """Close the descriptor. A sealed spool stays on disk."""
@@ -69,6 +100,9 @@ class SpoolFile:
                 flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
                 self._fd = os.open(self._temp_name, flags, 0o600, dir_fd=self._dir_fd)
             parts = [memoryview(part) for part in pack(message)]
+            checksum = (self._chunks.pop()[1] or 0) if self.size > self._checked_size else 0
+            for part in parts:
+                checksum = crc32(part, checksum)
             while parts:
                 count = os.pwritev(self._fd, parts, self.size)
                 self.size += count
@@ -79,6 +113,7 @@ class SpoolFile:
         except OSError:  # the disk is full
             return False
         self._count += 1
+        self._chunks.append((self.size, checksum))
         if self.size - self._checked_size < _CHUNK_BYTES:
             return True
         self._checked_size = self.size
@@ -97,21 +132,48 @@ class SpoolFile:
 
     def _read_from(self, offset: int) -> Iterator[ToReceiver]:
         decoder = FrameDecoder()
-        while offset < self.size and self._fd >= 0:
-            buffer = decoder.get_buffer(_CHUNK_BYTES)
-            size = os.preadv(self._fd, [buffer[:_CHUNK_BYTES]], offset)
-            del buffer
-            if not size:
+        if self._fd >= 0 and (not self._chunks or self._chunks[-1][0] != self.size):
+            raise self._report_damage()
+        for end, checksum in self._chunks:
+            if self._fd < 0:
                 return
-            offset += size
+            if end <= offset:
+                continue
+            size = min(end, self.size) - offset
+            buffer = decoder.get_buffer(size)[:size]
+            if os.preadv(self._fd, [buffer], offset) != end - offset or checksum not in (None, crc32(buffer)):
+                raise self._report_damage()
+            del buffer
+            offset = end
             for _, message in decoder.decode(size):
                 yield cast(ToReceiver, message)
 
+    def _report_damage(self) -> SpoolDamagedError:
+        self._on_damage()
+        return SpoolDamagedError()
+
     def seal(self, on_done: Callback) -> None:
         self.sealed = True
-        self._writer.submit(lambda: partial(self._sync, self._fd), lambda _: on_done())
+        job = partial(self._sync, self._fd, b"".join(_CHUNK.pack(*chunk) for chunk in self._chunks))
+        self._writer.submit(lambda: job, lambda _: on_done())
 
-    def _sync(self, fd: int) -> None:
+    def _write_checksums(self, checksums: bytes) -> None:
+        fd = os.open(self._sums_name, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600, dir_fd=self._dir_fd)
+        try:
+            write_all(fd, checksums, 0)
+            os.fsync(fd)
+        finally:
+            os.close(fd)
+
+    def _remove_checksums(self) -> None:
+        with suppress(FileNotFoundError):
+            os.unlink(self._sums_name, dir_fd=self._dir_fd)
+
+    def _sync(self, fd: int, checksums: bytes) -> None:
+        try:
+            self._write_checksums(checksums)
+        except OSError:  # On a full disk, only this process can verify the spool.
+            self._remove_checksums()
         os.fsync(fd)
         os.rename(self._temp_name, self._name, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
         os.fsync(self._dir_fd)
@@ -123,7 +185,7 @@ class SpoolFile:
             os.unlink(self._temp_name, dir_fd=self._dir_fd)
         job = partial(self._remove, self._fd, self.sealed)
         self._fd, self.size, self._checked_size, self.sealed = -1, 0, 0, False
-        self._count, self._index, self._last_message = 0, [(0, 0)], None
+        self._count, self._index, self._chunks, self._last_message = 0, [(0, 0)], [], None
         return self._writer.submit(lambda: job, lambda _: on_done())
 
     def _remove(self, fd: int, was_sealed: bool) -> None:
@@ -131,4 +193,5 @@ class SpoolFile:
         os.close(fd)
         if was_sealed:
             os.unlink(self._name, dir_fd=self._dir_fd)
+            self._remove_checksums()
             os.fsync(self._dir_fd)

@@ -1,13 +1,16 @@
 """The write-intent log on disk: the append-only file ``.hasys/lists``.
 
-Entries that are queued while the disk is busy are written together, with one sync. Each entry has a checksum. The last
-one may be torn, in which case it was never reported as written. The file is preallocated, so that a sync writes few
-blocks and needs no new ones on a full disk.
+Entries that are queued while the disk is busy are written together, with one sync. Each entry has a checksum, and each
+write ends with an entry that numbers it. The last write may be torn, in which case it was never reported as written. A
+bad entry before the end of a complete write is damage, and such a log proves nothing.
+
+The file is preallocated, so that a sync writes few blocks and needs no new ones on a full disk.
 """
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -27,8 +30,13 @@ _HEADER = Struct(">III")
 """The length, the checksum and the kind of an entry."""
 _RECORD = Struct(">16sQQBH")
 _ID_BYTES = 16
-OPEN, NAMELESS, DURABLE, DROP, MERGE, CLEAR, RECORDS = range(1, 8)
-"""The kinds of entries. ``NAMELESS`` holds records in the older format, which had no names."""
+OPEN, NAMELESS, DURABLE, DROP, MERGE, CLEAR, RECORDS, END = range(1, 9)
+"""The kinds of entries. ``NAMELESS`` holds records in the older format, which had no names.
+
+``END`` holds the serial number of a write. Earlier releases ignore it.
+"""
+_SERIAL_BYTES = 8
+_END_HEADER = re.compile(_SERIAL_BYTES.to_bytes(4, "big") + b"(?=...." + END.to_bytes(4, "big") + b")", re.DOTALL)
 
 
 @dataclass(slots=True)
@@ -43,14 +51,28 @@ class _Segment:
 class IntentLogFile:
     """Implements :class:`hasys.directories.protocol.environment_interfaces.WriteIntentLog`."""
 
-    def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
-        """Open and load the log. ``dir_fd`` is the replica's ``.hasys`` directory. Raises ``OSError``."""
+    def __init__(self, dir_fd: int, writer: MetadataWriter, min_serial: int = 0) -> None:
+        """Open and load the log. ``dir_fd`` is the replica's ``.hasys`` directory. Raises ``OSError``.
+
+        ``min_serial`` is the number of a write that was confirmed.
+        """
         self._dir_fd = dir_fd
         self._writer = writer
         self._segments: list[_Segment] = []
+        self._serial = 0
+        self.confirmed_serial = 0
+        """The number of the last write that this process has confirmed."""
+        self.is_damaged = False
+        """Whether the file may have lost confirmed entries. The log then starts empty."""
+        self._damaged_bytes = 0
+        """The size of a damaged file, until the first write erases it."""
         self._fd = os.open(_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600, dir_fd=dir_fd)
-        self._end = self._load()
-        """The offset of the next entry. From now on, only the writer's thread uses it."""
+        try:
+            self._end = self._load(min_serial)
+            """The offset of the next entry. From now on, only the writer's thread uses it."""
+        except BaseException:
+            os.close(self._fd)
+            raise
         self._queued: list[tuple[bytes, Callback]] = []
         self._writes_in_flight = 0
         self._compacted_size = self._size = self._end
@@ -107,21 +129,30 @@ class IntentLogFile:
     def _prepare_write(self) -> Callable[[], list[Callback]]:
         """Return the job that appends the queued entries, or that compacts the file if it has grown too much."""
         queued, self._queued = self._queued, []
-        data, callbacks = b"".join(entry for entry, _ in queued), [callback for _, callback in queued]
+        self._serial += 1
+        end = _encode_entry(END, self._serial.to_bytes(_SERIAL_BYTES, "big"))
+        data, callbacks = b"".join(entry for entry, _ in queued) + end, [callback for _, callback in queued]
         self._size += len(data)
         if self._size < PREALLOCATE_BYTES + 2 * self._compacted_size:
             return partial(self._append, data, callbacks)
-        compacted = b"".join(self._compacted_entries())
+        compacted = b"".join(self._compacted_entries()) + end
         self._size = self._compacted_size = len(compacted)
         return partial(self._replace_with_compacted, compacted, data, callbacks)
 
     def _on_written(self, callbacks: list[Callback]) -> None:
         self._writes_in_flight -= 1
+        self.confirmed_serial = self._serial  # The writer prepares the next write only after this call.
         for callback in callbacks:
             callback()
 
     def _append(self, data: bytes, callbacks: list[Callback]) -> list[Callback]:
         """Append entries and sync them. This runs in the writer's thread."""
+        if self._damaged_bytes:
+            # The first entry goes first. Otherwise a power loss could leave a beginning that looks complete.
+            for size in (min(_HEADER.size, self._damaged_bytes), self._damaged_bytes):
+                write_all(self._fd, bytes(size), 0)
+                os.fdatasync(self._fd)
+            self._damaged_bytes = 0
         write_all(self._fd, data, self._end)
         os.fdatasync(self._fd)
         self._end += len(data)
@@ -151,6 +182,7 @@ class IntentLogFile:
         os.rename(_TEMP_NAME, _NAME, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
         os.fsync(self._dir_fd)
         old, self._fd, self._end = self._fd, fd, len(compacted)
+        self._damaged_bytes = 0
         os.close(old)
         return callbacks
 
@@ -161,21 +193,27 @@ class IntentLogFile:
             if segment.durable:
                 yield _encode_entry(DURABLE, segment.checkpoint.name)
 
-    def _load(self) -> int:
+    def _load(self, min_serial: int) -> int:
         """Replay the file, and return the offset of the next entry.
 
-        A torn entry at that offset is overwritten with zeros.
+        A torn write at that offset is overwritten with zeros.
         """
         raw = os.pread(self._fd, os.fstat(self._fd).st_size, 0)
         offset = 0
-        while offset + _HEADER.size <= len(raw):
-            length, checksum, kind = _HEADER.unpack_from(raw, offset)
-            body = raw[offset + _HEADER.size : offset + _HEADER.size + length]
-            if not kind or len(body) != length or crc32(body, kind) != checksum:
-                break
-            self._apply_entry_to_segments(kind, body)
-            offset += _HEADER.size + length
-        if any(raw[offset:]) or not raw:
+        while (entry := _decode_entry(raw, offset)) is not None:
+            kind, body = entry
+            if kind == END:
+                self._serial = int.from_bytes(body, "big")
+            else:
+                self._apply_entry_to_segments(kind, body)
+            offset += _HEADER.size + len(body)
+        has_tail = raw[offset:] != bytes(len(raw) - offset)
+        # An earlier release has numbered no write, so nothing shows that its tail is merely torn.
+        if self._serial < min_serial or (has_tail and (not self._serial or _has_end_entry(raw, offset))):
+            self.is_damaged, self._damaged_bytes, self._serial = True, len(raw), max(self._serial, min_serial)
+            self._segments.clear()
+            has_tail, offset = False, 0
+        if has_tail or not raw:
             write_all(self._fd, bytes(len(raw) - offset), offset)
             self._preallocate_space(len(raw))
             os.fsync(self._fd)
@@ -209,6 +247,20 @@ class IntentLogFile:
 
 def _encode_entry(kind: int, body: bytes) -> bytes:
     return _HEADER.pack(len(body), crc32(body, kind), kind) + body
+
+
+def _decode_entry(raw: bytes, offset: int) -> tuple[int, bytes] | None:
+    """Return the kind and the body of the entry at an offset, or None if no intact one is there."""
+    if offset + _HEADER.size > len(raw):
+        return None
+    length, checksum, kind = _HEADER.unpack_from(raw, offset)
+    body = raw[offset + _HEADER.size : offset + _HEADER.size + length]
+    return (kind, body) if kind and len(body) == length and crc32(body, kind) == checksum else None
+
+
+def _has_end_entry(raw: bytes, offset: int) -> bool:
+    """Return whether a write ends after this offset."""
+    return any(_decode_entry(raw, match.start()) for match in _END_HEADER.finditer(raw, offset))
 
 
 def _encode_record(record: IntentRecord) -> bytes:

@@ -170,7 +170,6 @@ class PrimaryRole:
     def _on_started(self, absent: Sequence[str]) -> None:
         opened = self._opened
         try:
-            opened.write_replica_exists_marker()
             for directory in self.settings.directories:
                 standby_read_only_mount.unmount(directory.path, keep_view=True)
                 self._file_systems[directory.name] = FuseFileSystem(

@@ -22,12 +22,13 @@ from hasys.directories.fs import deleted_files
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.paths import clone_socket_path, control_socket_path, handoff_socket_path
 from hasys.directories.protocol.receiver import Receiver
+from hasys.directories.protocol.storage_interfaces import SpoolDamagedError
 from hasys.directories.protocol.wire import Malformed
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
 from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.storage.disk_queue import DiskQueueLimiter
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
-from hasys.directories.storage.local_replica import OpenReplica
+from hasys.directories.storage.local_replica import OpenReplica, ReplicaLostError
 from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
@@ -93,6 +94,9 @@ class Worker:
         """Whether the first attempt to inspect the replica and read its spool is running. Retries are no progress."""
         self._keepalives: KeepaliveSender | None = None
         self._error = ""
+        self._has_open_failed = False
+        """Whether the last attempt to open the replica has failed."""
+        self._reported_damage: set[str] = set()
         self._finding: Finding | None = None
         self._configured_directories: tuple[control_protocol.Directory, ...] = ()
         """The directories in the latest settings. The open replica may have others."""
@@ -117,6 +121,8 @@ class Worker:
         self._loop.run()
         if self._opened is not None and not self._exit_status:
             self._opened.write_tracker.record_last_write()
+        if self._opened is not None:
+            self._opened.serial_file.finish()
         return self._exit_status
 
     # ------------------------------------------------------------ agent
@@ -237,8 +243,6 @@ class Worker:
 
     def _report_state(self) -> None:
         """Send the status to the agent if it has changed since the last report."""
-        if self._opened is not None:
-            self._opened.write_replica_exists_marker()
         state = replace(self._build_state(), records_changes=self._clones is not None)
         if state != self._last_state:
             self._last_state = state
@@ -250,7 +254,9 @@ class Worker:
         if opened is None or self._receiver is None:
             # The inspection can take minutes, and no other node may start unaware that this one has continued alone.
             notes = metadata if metadata and metadata.since else None
-            return State(Role.IDLE, notes=notes, trouble=self._error, progress=self._work.count)
+            return State(
+                Role.IDLE, notes=notes, trouble=self._error, progress=self._work.count, is_broken=self._has_open_failed
+            )
         directories = opened.settings.directories
         if primary is None:
             apply_error = self._receiver.async_receiver.apply_error if self._receiver.async_receiver else ""
@@ -367,8 +373,15 @@ class Worker:
             if self._opened is None:
                 self._scratch_layers.withdraw(settings.group)
                 self._opened = OpenReplica(
-                    settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
+                    settings,
+                    self._loop,
+                    self._run_dir,
+                    self._on_disk_failed,
+                    self._on_layout_mismatch,
+                    lambda text: self._loop.call_soon(partial(self._report_damage, text)),  # Threads read spools.
                 )
+                self._opened.serial_file.follow(self._opened.confirmed_serials)
+                self._has_open_failed = False
                 self._limit_disk_queue(settings)  # After a switchover, all writes wait for this new worker.
                 self._work = WorkProgress(DiskProgress(entry.path for entry in settings.directories).has_advanced)
                 self._is_opening = True
@@ -390,7 +403,9 @@ class Worker:
 
     def _retry_opening_replica(self, error: Refused | OSError) -> None:
         assert self._settings is not None
-        self._is_opening = False
+        self._is_opening, self._has_open_failed = False, True
+        if isinstance(error, ReplicaLostError):
+            self._report_damage(str(error))
         paths = ", ".join(directory.path for directory in self._settings.directories)
         self._error = (
             str(error)
@@ -403,6 +418,11 @@ class Worker:
             )
         )
         self._loop.call_later(OPEN_RETRY_SECONDS, self._open_replica)
+
+    def _report_damage(self, text: str) -> None:
+        if text not in self._reported_damage:  # Every attempt to open the replica finds it again.
+            self._reported_damage.add(text)
+            self._agent.send(control_protocol.Event("ReplicaDamaged", text))
 
     def _run_open_step_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run one step of opening the replica in a thread. If it fails, opening the replica is retried."""
@@ -448,7 +468,7 @@ class Worker:
         spool = opened.incoming_spool()
 
         def read_batch() -> None:
-            with suppress(OSError, Malformed):  # The receiver reads it again and gets the error.
+            with suppress(OSError, Malformed, SpoolDamagedError):  # The receiver reads it again and gets the error.
                 spool.last_message()
 
         self._run_open_step_in_thread(read_batch, lambda _: self._start_receiving(opened, spool))

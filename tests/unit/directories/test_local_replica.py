@@ -37,6 +37,7 @@ def test_unusable_replica_is_released(tmp_path: Path, is_missing: bool, message:
     else:
         directory_fd = os.open(data / ".hasys", os.O_RDONLY)
         metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, pytest.fail))  # type: ignore[arg-type]
+        metadata_file.allocate()
         metadata_file.write(ReplicaMetadata("c/other", CopySet({"n1": "1"}, generation=1)), lambda: None)
         loop.run()
         metadata_file.close()

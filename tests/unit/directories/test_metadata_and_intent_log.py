@@ -18,12 +18,14 @@ from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from tests.support.damage import flip_bit
 from tests.support.directories.manual_loop import ManualLoop
 from tests.support.messages import english, has_message, pattern
 
 A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
 FILE_RECORD = IntentRecord(b"f" * 16, (b"d" * 16, b"e" * 16), 3, 1 << 40, hard_linked=True, name=b"f")
 DIRECTORY_RECORD = IntentRecord(b"d" * 16)
+END_ENTRY_BYTES = 20
 
 
 @pytest.fixture
@@ -55,6 +57,7 @@ def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
     )
     metadata_file = MetadataFile(directory_fd, make_writer(loop))
     assert not metadata_file.initialized
+    metadata_file.allocate()
     confirmed: list[int] = []
     metadata_file.write(first, lambda: confirmed.append(1))
     assert not confirmed
@@ -68,7 +71,8 @@ def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
     assert (reopened.initialized, reopened.metadata) == (True, second)
     reopened.close()
     content = bytearray((tmp_path / "notes").read_bytes())
-    content[40] ^= 1  # The second version is stored in the first slot.
+    for start in (0, 16 << 10):  # The second version is stored in the first slot, twice.
+        content[start + 40 : start + 512] = bytes(472)
     (tmp_path / "notes").write_bytes(content)
     reopened = MetadataFile(directory_fd, make_writer(loop))
     assert reopened.metadata == first
@@ -143,7 +147,7 @@ def test_power_cut_at_any_byte_loses_only_unconfirmed_records(
     directory_fd: int, loop: ManualLoop, tmp_path: Path
 ) -> None:
     log = make_filled_log(directory_fd, loop)
-    before = log._end
+    before, serial = log._end, log.confirmed_serial
     log.add([FILE_RECORD], lambda: None)
     loop.run()
     after = log._end
@@ -151,14 +155,87 @@ def test_power_cut_at_any_byte_loses_only_unconfirmed_records(
     content = (tmp_path / "lists").read_bytes()
     for offset in range(before, after):
         (tmp_path / "lists").write_bytes(content[:offset] + bytes(len(content) - offset))
-        log = IntentLogFile(directory_fd, make_writer(loop))
-        assert (log.durable_checkpoints(), list(log.records_since(b"c"))) == ([A, B], [DIRECTORY_RECORD])
+        log = IntentLogFile(directory_fd, make_writer(loop), serial)
+        assert (log.is_damaged, log.durable_checkpoints()) == (False, [A, B])
+        is_whole = offset >= after - END_ENTRY_BYTES
+        assert set(log.records_since(b"c")) == {DIRECTORY_RECORD, *[FILE_RECORD] * is_whole}
         log.mark_durable(b"c", lambda: None)
         loop.run()
         log.close()
         log = IntentLogFile(directory_fd, make_writer(loop))
         assert log.durable_checkpoints() == [A, B, C]
         log.close()
+
+
+@pytest.mark.parametrize("knows_serial", [False, True])
+def test_flipped_bit_in_any_byte_of_the_log_hides_no_record(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, knows_serial: bool
+) -> None:
+    monkeypatch.setattr(write_intent_log, "PREALLOCATE_BYTES", 1024)
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+    log = make_filled_log(directory_fd, loop)
+    log.add([FILE_RECORD], lambda: None)
+    loop.run()
+    log.close()
+    content, end, serial = (tmp_path / "lists").read_bytes(), log._end, log.confirmed_serial * knows_serial
+    for offset in range(end + 2 * END_ENTRY_BYTES):
+        with (tmp_path / "lists").open("r+b") as file:
+            file.write(flip_bit(content, offset, offset % 8))
+        log = IntentLogFile(directory_fd, make_writer(loop), serial)
+        log.close()
+        assert log.is_damaged == (offset < (end if knows_serial else end - END_ENTRY_BYTES)), offset
+        assert log.durable_checkpoints() == ([] if log.is_damaged else [A, B])
+        assert log.is_damaged or set(log.records_since(b"c")) == {DIRECTORY_RECORD, FILE_RECORD}
+
+
+def test_damaged_log_stays_damaged_until_it_is_written_again(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path
+) -> None:
+    make_filled_log(directory_fd, loop).close()
+    (tmp_path / "lists").write_bytes(flip_bit((tmp_path / "lists").read_bytes(), 100))
+    IntentLogFile(directory_fd, make_writer(loop)).close()
+    log = IntentLogFile(directory_fd, make_writer(loop), 50)
+    assert log.is_damaged
+    log.open(C)
+    log.mark_durable(C.name, lambda: None)
+    loop.run()
+    log.close()
+    log = IntentLogFile(directory_fd, make_writer(loop), 51)
+    log.close()
+    assert (log.is_damaged, log.durable_checkpoints(), list(log.records_since(b"c"))) == (False, [C], [])
+
+
+@pytest.mark.parametrize("tail", [b"", b"\1"])
+def test_log_of_an_earlier_release_counts_only_if_it_is_read_to_its_end(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path, tail: bytes
+) -> None:
+    entries = ((write_intent_log.OPEN, A.max_id + A.name), (write_intent_log.DURABLE, A.name))
+    content = b"".join(write_intent_log._encode_entry(*entry) for entry in entries)
+    (tmp_path / "lists").write_bytes(content + bytes(30) + tail)
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    log.close()
+    assert (log.is_damaged, log.durable_checkpoints()) == ((True, []) if tail else (False, [A]))
+
+
+def test_flipped_bit_in_any_byte_of_the_metadata_brings_no_older_version_back(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path
+) -> None:
+    metadata_file = MetadataFile(directory_fd, make_writer(loop))
+    metadata_file.allocate()
+    for metadata in (ReplicaMetadata("x"), newest := ReplicaMetadata("x", joining=True)):
+        metadata_file.write(metadata, lambda: None)
+    loop.run()
+    metadata_file.close()
+    content, reported = (tmp_path / "notes").read_bytes(), 0
+    size = len(content[: 16 << 10].rstrip(b"\0"))
+    for offset in (start + offset for start in range(0, len(content), 16 << 10) for offset in range(size + 2)):
+        with (tmp_path / "notes").open("r+b") as file:
+            file.write(flip_bit(content, offset, offset % 8))
+        metadata_file = MetadataFile(directory_fd, make_writer(loop), min_serial=2)
+        metadata_file.close()
+        assert metadata_file.metadata == newest, offset
+        reported += metadata_file.has_lost_copy
+    assert reported == 2 * size
 
 
 def test_log_file_stays_small_over_time(

@@ -66,7 +66,9 @@ SPARE_WAIT_SECONDS = 2.0
 """The time that a move that nobody has requested waits for the next worker to load."""
 STOP_TIMEOUT_SECONDS = 60.0
 """The time without progress after which a worker that is stopping is killed."""
-_REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ProblemResolved", "ReplicaModified", "WritesDiverged"})
+_REPORTED_EVENTS = frozenset(
+    {"FilesSetAside", "CopyOutdated", "ProblemResolved", "ReplicaDamaged", "ReplicaModified", "WritesDiverged"}
+)
 """The worker events that are recorded as cluster events."""
 PROBE_AFTER_SECONDS = 5.0
 """The time without a message after which the worker is probed."""

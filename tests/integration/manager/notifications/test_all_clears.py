@@ -29,7 +29,7 @@ OCCURRENCES = {
     "MountUsersKilled", "ReplicaModified", "ResourceRestarted", "SlotsRecreated", "WalRetentionEnded",
     # Something has happened to data, and no later event undoes it.
     "BackupFoundCorruption", "CommitUnconfirmed", "CommitsDropped", "DataQuarantined", "FilesSetAside",
-    "BackupsMissing", "MassChangeDetected", "FileDamaged",
+    "BackupsMissing", "MassChangeDetected", "FileDamaged", "ReplicaDamaged",
     "SlotConsumerAhead", "SlotConsumerAtRisk", "SlotsLost", "WalArchiveGap", "WritesDiverged",
     # An administrator has decided it.
     "BackupsTurnedOff", "CommitsGivenUp", "ContinuedAlone", "DataRestored", "DatabaseRestored",
