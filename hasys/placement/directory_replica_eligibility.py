@@ -465,7 +465,10 @@ def _permit_last_primary(
     if primary not in record.members or _is_same_boot(record.members[primary], incarnations[primary]):
         return  # Without a reboot, a new incarnation means a disk error.
     metadata = group.directory_replicas[primary].metadata
-    if metadata is None or metadata.joining or (metadata.line, metadata.copies.begun) != (record.line, record.begun):
+    if metadata is None or metadata.joining:
+        return
+    # A replica that merely cannot rule out other changes, as after a check of its disk, has left its timeline.
+    if (metadata.line or metadata.copies.line, metadata.copies.begun) != (record.line, record.begun):
         return  # The disk was replaced or restored.
     if any(metadata.copies.members.get(node) != record.members[node] for node in in_sync):
         return  # The replica predates the final batch.

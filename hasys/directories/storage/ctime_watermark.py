@@ -12,11 +12,12 @@ import threading
 import time
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from struct import Struct
 from zlib import crc32
 
 from hasys.directories.storage import incarnation
+from hasys.directories.storage.mount_count import MountCount
 from hasys.linux import procfs
 from hasys.util.waiting import wait_until
 
@@ -30,6 +31,8 @@ _CLOCK_REALTIME_COARSE = 5
 _COARSE_CLOCK_WAIT_SECONDS = 0.1
 _ATTRIBUTE = "trusted.hasys.watermark"
 _FORMAT = Struct(">qqI?")
+_MOUNT_COUNT = Struct(">HI")
+"""An optional suffix, which earlier releases ignore and omit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,8 @@ class Watermark:
     """The :attr:`Boot.id` of the last update, or 0 if it is unknown."""
     final: bool = False
     """Whether hasys changed nothing after this update."""
+    mount_count: MountCount | None = None
+    """That of the last mount in which hasys accepted the replica's contents, if it is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +94,12 @@ def read(metadata: int) -> Watermark | None:
         stored = os.getxattr(metadata, _ATTRIBUTE)
     except OSError:
         return None
-    return Watermark(*_FORMAT.unpack_from(stored)) if len(stored) >= _FORMAT.size else None
+    if len(stored) < _FORMAT.size:
+        return None
+    mark = Watermark(*_FORMAT.unpack_from(stored))
+    if len(stored) < _FORMAT.size + _MOUNT_COUNT.size:
+        return mark
+    return replace(mark, mount_count=MountCount(*_MOUNT_COUNT.unpack_from(stored, _FORMAT.size)))
 
 
 def write(metadata: int, mark: Watermark) -> None:
@@ -97,8 +107,9 @@ def write(metadata: int, mark: Watermark) -> None:
 
     Errors are ignored, because a watermark that lags can only cause an unnecessary resync.
     """
+    suffix = _MOUNT_COUNT.pack(*mark.mount_count) if mark.mount_count else b""
     with suppress(OSError):
-        os.setxattr(metadata, _ATTRIBUTE, _FORMAT.pack(mark.last, mark.highest, mark.boot, mark.final))
+        os.setxattr(metadata, _ATTRIBUTE, _FORMAT.pack(mark.last, mark.highest, mark.boot, mark.final) + suffix)
 
 
 def advance(metadata: int, boot: int, final: bool = False) -> None:
@@ -106,8 +117,8 @@ def advance(metadata: int, boot: int, final: bool = False) -> None:
 
     With ``final``, return only when every further change gets a later ctime.
     """
-    earlier, now = read(metadata), time.time_ns()
-    write(metadata, Watermark(now, max(now, earlier.highest if earlier else 0), boot, final))
+    earlier, now = read(metadata) or Watermark(0, 0), time.time_ns()
+    write(metadata, Watermark(now, max(now, earlier.highest), boot, final, earlier.mount_count))
     if final:
         wait_until(lambda: time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) > now, _COARSE_CLOCK_WAIT_SECONDS, 0.001)
 

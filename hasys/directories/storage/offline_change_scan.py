@@ -75,6 +75,8 @@ class Finding:
     certain: bool
     """Whether the change is certainly not the work of hasys."""
     is_file: bool
+    is_mount: bool = False
+    """Whether the only evidence is that the disk of this replicated directory was mounted without hasys."""
 
     @property
     def relevance_sort_key(self) -> tuple[bool, bool]:
@@ -82,6 +84,12 @@ class Finding:
         return self.certain, self.is_file
 
     def __str__(self) -> str:
+        if self.is_mount:
+            return msg(
+                "directory_replica.mounted_offline",
+                "the disk of {path} was mounted or checked without hasys, so any file may have changed",
+                path=self.path,
+            )
         return (
             msg("directory_replica.changed_offline", "{path} changed while hasys did not protect it", path=self.path)
             if self.certain

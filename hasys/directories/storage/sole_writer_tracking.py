@@ -15,12 +15,15 @@ from functools import partial
 from pathlib import Path
 
 from hasys.directories.control_protocol import Directory
+from hasys.directories.fs.virtual_root import root_id
 from hasys.directories.paths import METADATA_DIR
+from hasys.directories.protocol import unlogged_changes
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.storage import bypassing_writer_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
 from hasys.directories.storage.duplicate_ids import SearchedDirectory, remove_duplicate_ids
 from hasys.directories.storage.inspection import Inspection
+from hasys.directories.storage.mount_count import read_mount_count
 from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Cutoff, Finding, compute_ctime_cutoff
 from hasys.model.directory_exclusions import parse_exclusions
 from hasys.model.errors import Refused
@@ -82,6 +85,8 @@ class WriteTracker:
         self._inspections: list[Inspection] = []
         self._added_again: set[str] = set()
         """The added directories that have been replicated before, and whose objects may therefore have IDs."""
+        self._mounted_elsewhere: set[str] = set()
+        """The directories that a system with an unknown clock may have changed, so that no ctime proves anything."""
         self._ids_read = 0
         self._idle = False
         self._last_record = 0
@@ -134,6 +139,7 @@ class WriteTracker:
             {tracked.directory.path: tracked.directory.exclude for tracked in directories}
         ):
             raise Refused(writers)
+        self._mounted_elsewhere = {tracked.directory.name for tracked in directories if _has_skipped_mount(tracked)}
         result = self._run_inspections()
         if self._remove_duplicate_ids():  # The records refer to the removed IDs.
             result = replace(result, records=self._run_inspections().records)
@@ -149,16 +155,21 @@ class WriteTracker:
             self._inspections.append(Inspection(directory, tracked.root, self._formerly_excluded.get(name, ()), cutoff))
         records = [record for inspection in self._inspections for record in inspection.run()]
         findings = [inspection.finding for inspection in self._inspections if inspection.finding]
+        for directory in (tracked.directory for tracked in self._directories):
+            if directory.name in self._mounted_elsewhere:
+                records += unlogged_changes.tree_records(root_id(directory.name), directory.name.encode())
+                findings.append(Finding(directory.path, certain=False, is_file=False, is_mount=True))
         return InspectionResult(max(findings, key=lambda finding: finding.relevance_sort_key, default=None), records)
 
     def _remove_duplicate_ids(self) -> bool:
-        if not self._added_again and not any(inspection.may_have_duplicate_ids for inspection in self._inspections):
+        wholly_suspect = self._added_again | self._mounted_elsewhere
+        if not wholly_suspect and not any(inspection.may_have_duplicate_ids for inspection in self._inspections):
             return False
         directories = [
             SearchedDirectory(
                 tracked.root,
                 parse_exclusions(tracked.directory.exclude),
-                (lambda _: True) if tracked.directory.name in self._added_again else inspection.is_suspect,
+                (lambda _: True) if tracked.directory.name in wholly_suspect else inspection.is_suspect,
             )
             for tracked, inspection in zip(self._directories, self._inspections, strict=True)
         ]
@@ -179,9 +190,10 @@ class WriteTracker:
         Call this in a thread, once any change that :meth:`inspect` found is recorded durably. Raises
         ``OSError``.
         """
+        recounted = [tracked for tracked in self._directories if _update_mount_count(tracked)]
         self._heartbeat.start()
         for tracked in self._directories:
-            if not tracked.ordered:
+            if not tracked.ordered or tracked in recounted:
                 os.fsync(tracked.metadata)
 
     @property
@@ -201,6 +213,20 @@ class WriteTracker:
     def record_last_write(self) -> None:
         """Record that this worker has made its last change."""
         self._heartbeat.write_final_watermark()
+
+
+def _has_skipped_mount(tracked: _TrackedDirectory) -> bool:
+    mark, count = ctime_watermark.read(tracked.metadata), read_mount_count(tracked.root)
+    return bool(mark and mark.mount_count and count and count.has_skipped_mount(mark.mount_count))
+
+
+def _update_mount_count(tracked: _TrackedDirectory) -> bool:
+    """Add the present mount count to the watermark, and return whether it was another one."""
+    mark, count = ctime_watermark.read(tracked.metadata), read_mount_count(tracked.root)
+    if mark is None or mark.mount_count == count:
+        return False
+    ctime_watermark.write(tracked.metadata, replace(mark, mount_count=count))
+    return True
 
 
 def require_scan(run_dir: Path, group: str) -> None:

@@ -71,8 +71,9 @@ def after_site_shutdown(copies=BEFORE_REBOOT, notes=INTACT, assigned="", site="b
     return decide(replace(view, nodes={**view.nodes, "n2": replace(view.nodes["n2"], site=site)}), NOW)
 
 
-def test_last_primary_starts_automatically_after_planned_site_shutdown() -> None:
-    decision = after_site_shutdown()
+@pytest.mark.parametrize("notes", [INTACT, replace(INTACT, line="")], ids=["untouched", "disk checked"])
+def test_last_primary_starts_automatically_after_planned_site_shutdown(notes: ReplicaMetadata) -> None:
+    decision = after_site_shutdown(notes=notes)
     in_sync_set = decision.groups["shop"].directories
     assert (in_sync_set.permitted, in_sync_set.lossy) == ("n1", True), "n2 must quarantine whatever n1 lacks"
     assert "CommitsGivenUp" not in [event.reason for event in decision.events]

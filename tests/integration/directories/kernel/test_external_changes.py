@@ -138,6 +138,54 @@ def test_a_modified_standby_is_repaired_and_its_changes_are_quarantined(pair: En
     wait_until(lambda: not is_modified(n2), "the replica counts again", n2)
 
 
+def test_change_from_a_system_whose_clock_is_behind_is_repaired(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        _, n2 = env.nodes
+        n2.create_disk(20)
+        populate(env)
+        n2.stop()
+        n2.unmount_disk()
+        n2.mount_disk()  # An ordinary reboot.
+        n2.start()
+        before = env.assert_identical()
+        assert "ReplicaModified" not in [event.kind for event in n2.events]
+        n2.stop()
+        n2.unmount_disk()
+        n2.mount_disk()
+        overwrite(n2)
+        n2.unmount_disk()
+        request = f"set_inode_field /books/ledger ctime @{int(time.time()) - 9 * 3600}"
+        subprocess.run(["debugfs", "-w", "-R", request, tmp_path / "n2/disk.img"], check=True, capture_output=True)
+        n2.mount_disk()
+        n2.start()
+        assert env.assert_identical() == before
+        assert has_message(n2.event_log(), "directory_replica.mounted_offline")
+        assert quarantined_contents(n2) == {STRAY + ORIGINAL[len(STRAY) :]}
+
+
+def test_check_of_every_disk_neither_blocks_the_start_nor_quarantines_a_file(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        for node in env.nodes:
+            node.create_disk(20)
+        populate(env)
+        before = env.assert_identical()
+        for node in env.nodes:
+            node.stop()
+            node.unmount_disk()
+            subprocess.run(["tune2fs", "-C0", "-T20200101", node.path.with_name("disk.img")], check=True)
+            node.mount_disk()
+        for node in env.nodes:
+            node.start()
+            assert has_message(node.event_log(), "directory_replica.mounted_offline")
+            assert not is_modified(node)
+            if node is n1:  # It starts alone.
+                env.permit(n1)
+                n1.promote()
+        assert env.assert_identical() == before
+        assert not [file for node in (n1, n2) for file in node.path.glob(".hasys/kept-*/*")]
+
+
 def test_untouched_replica_stays_in_sync_despite_changes_in_excluded_directories(pair: Environment) -> None:
     n1, _ = pair.nodes
     (n1.path / "cache").mkdir(exist_ok=True)
