@@ -114,6 +114,41 @@ async def supervisor(monkeypatch):
     return created
 
 
+BROKEN = control_protocol.State(Role.IDLE, trouble="no disk", is_broken=True)
+
+
+@pytest.mark.parametrize(
+    ("state", "record", "outcome"),
+    [
+        pytest.param(BROKEN, {"permitted": "n2"}, "fails", id="rebooted standby"),
+        pytest.param(BROKEN, {"members": {"n1": "old", "n2": "new"}}, "fails", id="running standby"),
+        pytest.param(
+            control_protocol.State(Role.RECEIVING, "new", trouble="no disk"), {"permitted": "n2"}, "fails", id="blank"
+        ),
+        pytest.param(BROKEN, {"members": {"n1": "old"}}, "waits", id="outdated standby"),
+        pytest.param(
+            control_protocol.State(Role.IDLE, trouble="inspecting"), {"permitted": "n2"}, "waits", id="inspection"
+        ),
+        pytest.param(BROKEN, {"permitted": "n2", "kept": True}, "advises", id="pair"),
+    ],
+)
+async def test_unusable_replica_fails_the_start_only_if_another_may_serve(
+    monkeypatch, supervisor, state, record, outcome
+):
+    record = {"writer": "n1", "members": {"n1": "old", "n2": "old"}, **record}
+    supervisor._context.cache.groups["shop"] = pb.Group(status={"directories": record})
+    directory = pb.ReplicatedDirectory(status={"copies": {"n2": {"directory": {"life": "new"}}}})
+    monkeypatch.setattr(supervisor._requests, "_directories", lambda: [directory])
+    supervisor.state, supervisor.error = state, state.trouble
+    reason, messages, began = "", [], anyio.current_time()
+    with anyio.move_on_after(60):
+        reason = await supervisor.serve("files", 1, lambda _, message: messages.append(message))
+    assert reason == ("no disk" if outcome == "fails" else "")
+    assert anyio.current_time() - began >= worker_supervisor.UNUSABLE_SECONDS, "the disk may be mounted late"
+    is_advised = any(has_message(message, "agent_directory.forced_failover_advice") for message in messages)
+    assert is_advised == (outcome == "advises")
+
+
 @pytest.mark.parametrize(
     ("working", "other_work", "seconds"), [(0, "", 60), (200, "", 260), (200, "resync", 60), (200, "container", 60)]
 )

@@ -161,6 +161,34 @@ class StoreRequestHandler:
         self._record_membership_events(previous, answer, state)
         return answer
 
+    # ------------------------------------------------------------ a start on an unusable replica
+    def may_other_node_start(self) -> bool:
+        """Return whether the store would accept another primary without any help from this node's replica."""
+        record, local = self._cached_record(), self._context.local.node
+        return not self._is_set_held_back(record) and any(
+            node != local and report.directory.life and record.can_serve(node, report.directory.life)
+            for directory in self._directories()
+            for node, report in directory.status.copies.items()
+        )
+
+    def _is_set_held_back(self, record: CopySet) -> bool:
+        """Return whether only this replica's metadata can show if the other node has every acknowledged write."""
+        return record.kept and record.writer == self._context.local.node and self._may_have_local_changes
+
+    def advise_forced_failover(self) -> str:
+        """Return how to start on the other node of a pair, as the continuation of an error message, or ""."""
+        record = self._cached_record()
+        others = record.members.keys() - {self._context.local.node}
+        if not others or not self._is_set_held_back(record):
+            return ""
+        return msg(
+            "agent_directory.forced_failover_advice",
+            "; to start on {node} instead, which lacks anything that this node wrote alone, run "
+            "'hasys failover {group} --force --accept-loss --to {node}'",
+            node=min(others),
+            group=self._group,
+        )
+
     # ------------------------------------------------------------ changes of the policy
     def _cached_record(self) -> CopySet:
         group = self._context.cache.groups.get(self._group)

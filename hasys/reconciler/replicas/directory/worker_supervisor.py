@@ -83,6 +83,8 @@ MAX_FREEZE_SECONDS = 0.5
 RESPONSE_TIMEOUT_SECONDS = 5.0
 """The time that a freeze waits for the worker, which does not respond if its disk is slow or its version is older."""
 _RESPONSE_KINDS = ("Holds", "GoesOn")
+UNUSABLE_SECONDS = 10.0
+"""How long a start waits for a replica that cannot be opened. Its disk may be mounted late, or still be in use."""
 START_TIMEOUT_SECONDS = 10.0
 """The time that a new worker may take to accept connections."""
 WORKER_NAME = "directories"
@@ -411,12 +413,19 @@ class WorkerSupervisor:
             self._prepares_handover = False
         self._users.add(name)
         self.ensure_running()
+        give_up_at = math.inf
         while not self._end_reason:
             change_event = self._change_event
             await self._promote_worker()
+            now = anyio.current_time()
+            give_up_at = min(give_up_at, now + UNUSABLE_SECONDS) if self._has_unusable_replica() else math.inf
+            if now >= give_up_at and self._requests.may_other_node_start():
+                self._end_reason = self.error
+                self._notify_and_report_status()
+                break
             on_status(
                 self.state,
-                self.error
+                self.error + (self._requests.advise_forced_failover() if self._has_unusable_replica() else "")
                 or self._requests.wait_reason
                 or message_conversion.describe_pending_change(self.state, self._sent_settings)
                 or message_conversion.describe_unused_write_mode(name, self.directories(), self._sent_settings),
@@ -430,6 +439,13 @@ class WorkerSupervisor:
         )  # Unblock processes so they can be stopped.
         reason, self._epoch = self._end_reason, 0
         return reason
+
+    def _has_unusable_replica(self) -> bool:
+        """Return whether the worker cannot open the replica, or has refused to begin on a blank one."""
+        state = self.state
+        if state is None or not state.trouble:
+            return False
+        return state.is_broken or (state.role == Role.RECEIVING and state.notes is None and self._write_ordered)
 
     async def _abandon_worker_if_hung(self) -> None:
         """Give up a worker that hangs, provided that it was killed or that another replica can take over.
