@@ -22,6 +22,7 @@ from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.persistent_object_cache import DiskCache
 from hasys.reconciler.cluster.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.reconciler.groups.reconciler import GroupReconciler
@@ -71,6 +72,7 @@ class Components:
         self.config, self.node = config, config.name
         self.store, self.cgroup, self.tasks, self.queue = store, cgroup, tasks, queue
         self.cache = ObjectCache(config.name)
+        self.disk_cache = DiskCache(config.object_cache_file, self.cache)
         self.groups: dict[str, GroupReconciler] = {}
         self.held_groups: set[str] = set()
         """The groups whose latest changes wait for a kind to load. They may have data that the cache does not show."""

@@ -33,7 +33,6 @@ from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.cluster.damage_events import DamageWatcher
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.cluster.persistent_object_cache import DiskCache
 from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
 from hasys.reconciler.cluster.store_client import StoreClient, WatchBatch, merge_initial_listing
 from hasys.reconciler.components import Components
@@ -121,7 +120,6 @@ class Agent(Components):
         super().__init__(config, store, cgroup, tasks, WorkQueue(self._reconcile_group))
         node, cache = self.node, self.cache
         self._kinds = KindLoader(self, self._apply_changes)
-        self._disk_cache = DiskCache(config.object_cache_file, cache)
         self._previous = ObjectCache(node)
         """The objects of the previous agent, which may have run replicas of groups that have since been deleted."""
         self._drills = DrillCoordinator(
@@ -273,7 +271,7 @@ class Agent(Components):
         await self.addresses.refresh_with_retry()
         node, cache, store = self.node, self.cache, self.store
         self.start(self.addresses, self._connection_holds, self.queue, self.guard, self.reporter, self.outputs)
-        self.start(self._disk_cache, self.guard_reporter, self.member_sender, self.policy, self.standby_sender)
+        self.start(self.disk_cache, self.guard_reporter, self.member_sender, self.policy, self.standby_sender)
         self.start(self.monitors, self.readiness, self.networks, self._adoptions, self._supervision)
         self.start(
             self._reboot_handler,
@@ -293,7 +291,7 @@ class Agent(Components):
 
     async def _fall_back_to_disk_cache(self) -> None:
         """Load the disk cache if no store responds, so that groups can run under a quorum override."""
-        cached = await self._disk_cache.load_if_no_store()
+        cached = await self.disk_cache.load_if_no_store()
         if cached is None:
             return
         await self._kinds.load_kinds_of(cached.changes)
@@ -334,7 +332,7 @@ class Agent(Components):
         affected = self._update_cache(batch)
         members_changed = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
         if affected or members_changed:
-            self._disk_cache.schedule_send()
+            self.disk_cache.schedule_send()
             self.standby_sender.schedule_send()
         if self.cache.synced and (members_changed or batch.synced):
             self.member_sender.schedule_send()

@@ -57,6 +57,7 @@ class DiskCache(ChangeSender):
         super().__init__("cannot update the disk cache", DEBOUNCE_SECONDS)
         self._path = path
         self._cache = cache
+        self._lock = anyio.Lock()
 
     async def load_if_no_store(self) -> WatchBatch | None:
         """Wait briefly for a store, and return the objects from disk if none responds.
@@ -75,12 +76,17 @@ class DiskCache(ChangeSender):
             )
         return cached
 
+    async def flush(self) -> None:
+        """Write the cache to disk now."""
+        await self._send()
+
     async def _send(self) -> None:
         """Write the cache to disk. A failure such as a full disk is logged and otherwise ignored."""
         if not self._cache.synced or self._cache.stale:
             return
         try:
-            await to_thread.run_sync(_write_file, self._path, self._serialize())
+            async with self._lock:
+                await to_thread.run_sync(_write_file, self._path, self._serialize())
         except OSError as e:
             log.warning("%s: cannot write the disk cache: %s", self._path, e.strerror)
 

@@ -44,6 +44,7 @@ async def wire(agent: Components) -> None:
         guard.leader_uptime,
         partial(agent.standalone_flag.set, DIRECTORIES),
         agent.standby_sender.schedule_send,
+        agent.disk_cache.flush,
         guard.is_thawed_to_stop,
     )
     agent.services[DIRECTORY_REPLICAS] = manager = DirectoryReplicaManager(context, agent.port.ensure_listening)

@@ -14,7 +14,7 @@ from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.worker.process import Worker
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.replicas.directory import message_conversion, worker_supervisor
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import find_departing_nodes, to_replica_status
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
@@ -114,6 +114,25 @@ async def supervisor(monkeypatch):
     return created
 
 
+async def test_new_directory_is_in_the_disk_cache_before_its_worker_starts(monkeypatch, supervisor):
+    """Otherwise a boot after a power loss would leave the new replica writable."""
+    steps, paths = [], ["/srv/a"]
+
+    async def start_worker(*_):
+        steps.append("start")
+        raise WorkerGone("the worker has ended")
+
+    supervisor._context.save_objects = AsyncMock(side_effect=lambda: steps.append("save"))
+    supervisor._context.base_cgroup = Cgroup(Path("/nonexistent"))
+    monkeypatch.setattr(worker_supervisor, "start_worker", start_worker)
+    monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory(spec={"path": p}) for p in paths])
+    for added in ((), (), ("/srv/b",)):
+        paths += added
+        with pytest.raises(WorkerGone):
+            await supervisor._run_session()
+    assert steps == ["save", "start", "start", "save", "start"]
+
+
 BROKEN = control_protocol.State(Role.IDLE, trouble="no disk", is_broken=True)
 
 
@@ -139,6 +158,7 @@ async def test_unusable_replica_fails_the_start_only_if_another_may_serve(
     supervisor._context.cache.groups["shop"] = pb.Group(status={"directories": record})
     directory = pb.ReplicatedDirectory(status={"copies": {"n2": {"directory": {"life": "new"}}}})
     monkeypatch.setattr(supervisor._requests, "_directories", lambda: [directory])
+    supervisor._context.cache.level = 1
     supervisor.state, supervisor.error = state, state.trouble
     reason, messages, began = "", [], anyio.current_time()
     with anyio.move_on_after(60):
@@ -271,7 +291,7 @@ async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_
 def test_replica_that_is_being_inspected_reports_that_it_has_continued_alone(since):
     metadata = ReplicaMetadata(copies=CopySet({"n2": "life"}, "n2", generation=70), since=since)
     opened = SimpleNamespace(metadata_file=SimpleNamespace(initialized=True, metadata=metadata))
-    worker = SimpleNamespace(_opened=opened, _primary=None, _receiver=None, _error="inspecting")
+    worker = SimpleNamespace(_opened=opened, _primary=None, _receiver=None, _has_open_failed=False, _error="inspecting")
     worker._work = SimpleNamespace(count=0)
     state = Worker._build_state(worker)
     status = to_replica_status(state, state.trouble, False, {}, 0.0)

@@ -108,6 +108,8 @@ class DirectoryContext:
     """
     on_sync_change: Callable[[], None]
     """Called when a replica on this node becomes able or unable to serve."""
+    save_objects: Callable[[], Awaitable[None]]
+    """Writes the object cache to disk at once."""
     is_thawed_to_stop: Callable[[str], bool] = lambda group: False
 
     def has_leader(self) -> bool:

@@ -271,6 +271,7 @@ class WorkerSupervisor:
         self._paths: set[str] = set()
         """The paths at which the worker may have a mount, including directories that have since been deleted."""
         self._recorded_paths: set[str] = set()
+        self._saved_paths: set[str] = set()
         self._change_event = anyio.Event()
         self._scope: anyio.CancelScope | None = None
         self._idle = anyio.Event()
@@ -734,6 +735,9 @@ class WorkerSupervisor:
         """Start a worker if none is running, connect to it, and handle its messages until it exits."""
         if not Cgroup(self.cgroup).is_alive():
             paths = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
+            if not paths.keys() <= self._saved_paths:  # A boot protects only the directories in the disk cache.
+                await self._context.save_objects()
+                self._saved_paths = set(paths)
             await start_worker(self._context, self.group, Cgroup(self.cgroup), paths, self._spare)
         connection = connect(self._context.local.run_dir, self.group)
         async with connection as self._connection:
