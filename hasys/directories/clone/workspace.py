@@ -6,6 +6,7 @@ import fcntl
 import os
 from collections.abc import Sequence
 from contextlib import suppress
+from hashlib import file_digest
 from pathlib import Path
 
 from hasys.directories.clone import location
@@ -16,6 +17,7 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE, DRILL_WORKSPACE, METADATA_DIR
 from hasys.directories.storage.incarnation import birth_time
+from hasys.util.files import read_or_empty
 
 FORMAT = 1
 """A clone with another format is rebuilt."""
@@ -42,9 +44,9 @@ class Workspace:
         # The inode numbers in the index mean nothing in a copy of the disk's files.
         identities = [(os.fstat(fd).st_ino, birth_time(fd, "")) for fd in (self._fd, self.source)]
         self._signature = ascii((FORMAT, identities, sorted(exclude))).encode()
-        index = self._marker.with_name("index")
+        index = self._index_file = self._marker.with_name("index")
         is_intact = index.exists() and os.access(files, os.F_OK, dir_fd=self.home)
-        self.is_new = not (is_intact and self._marker.exists() and self._marker.read_bytes() == self._signature)
+        self.is_new = not (is_intact and self._is_marked_complete())
         location.invalidate(self._fd)
         if self.is_new:
             index.unlink(missing_ok=True)
@@ -56,6 +58,16 @@ class Workspace:
             fs_syscalls.set_flags(self.files, off=fs_syscalls.NO_COW)
         # SQLite needs a real path.
         self.index = run_uncovered(path, lambda: CloneIndex(f"{self.home_path}/{name}/index"))
+
+    def _is_marked_complete(self) -> bool:
+        """Return whether the marker fits this clone and its index. An earlier release has stored no digest."""
+        content = read_or_empty(self._marker)
+        return content.startswith(self._signature) and content in (self._signature, self._build_marker())
+
+    def _build_marker(self) -> bytes:
+        """SQLite does not notice a wrong row, which could keep a changed file out of every later backup."""
+        with self._index_file.open("rb") as file:
+            return self._signature + file_digest(file, "sha256").digest()
 
     def _open_directory(self, name: str) -> int:
         with suppress(FileExistsError):
@@ -79,4 +91,4 @@ class Workspace:
         self.index.close()
         if self._is_backup:
             fs_syscalls.sync_file_system(self.files)
-            self._marker.write_bytes(self._signature)
+            self._marker.write_bytes(self._build_marker())

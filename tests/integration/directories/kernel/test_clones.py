@@ -77,6 +77,18 @@ def identify(path: Path) -> tuple[int, int]:
     return path.stat().st_ino, path.stat().st_ctime_ns
 
 
+def test_clone_with_a_damaged_index_is_rebuilt(pair: Environment) -> None:
+    _, n2 = pair.nodes
+    make_clone(n2)
+    with open_on_disk(n2.path) as replica:
+        index = replica / BACKUP_WORKSPACE / "index"
+        index.write_bytes(index.read_bytes().replace(b"logo", b"lngo"))
+    before = identify(n2.path / BACKUP_SUBDIR / "site/page")
+    make_clone(n2)
+    assert_cloned(n2)
+    assert identify(n2.path / BACKUP_SUBDIR / "site/page") != before
+
+
 def test_only_changed_files_look_changed_and_a_drill_changes_none(pair: Environment) -> None:
     n1, n2 = pair.nodes
     clone = n2.path / BACKUP_SUBDIR
