@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -34,8 +34,9 @@ from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.util import dataclass_json
-from hasys.util.files import ensure_private_directory, replace_file, sync_directory
+from hasys.util import dataclass_json, records
+from hasys.util.files import ensure_private_directory, replace_file
+from hasys.util.records import IfRemoved
 
 MAX_SPOOL_BYTES = 10 << 30
 """The maximum size of an outgoing spool. Changes that do not fit are sent directly."""
@@ -59,6 +60,8 @@ class ReplicaMarker:
     """The directory that holds the replica metadata. Empty if an earlier version wrote the file."""
     left: bool = False
     """Whether the node has left the group, so that any program may have changed the files since."""
+    has_serials: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether the serial file belongs to this replica. An earlier release leaves that of a removed replica behind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,18 +89,17 @@ class ReplicaLag:
 def read_lag(data_dir: Path, group: str) -> ReplicaLag | None:
     """Return how far the replica on this node lags, or None if nothing is recorded."""
     try:
-        lag: ReplicaLag = dataclass_json.decode(ReplicaLag, lag_file(data_dir, group).read_bytes())
-    except (FileNotFoundError, dataclass_json.DecodeError):
+        return records.read(lag_file(data_dir, group), partial(dataclass_json.decode, ReplicaLag), IfRemoved.ACCEPT)
+    except records.Damaged:
         return None
-    return lag
 
 
 def _write_lag(file: Path, lag: ReplicaLag | None) -> None:
     if lag is None:
-        file.unlink(missing_ok=True)
+        records.remove(file)
     else:
         ensure_private_directory(file.parent)
-        replace_file(file, dataclass_json.encode(lag))
+        records.write(file, dataclass_json.encode(lag))
 
 
 def _try_write_lag(file: Path, lag: ReplicaLag | None) -> bool:
@@ -160,7 +162,9 @@ class OpenReplica:
         self._old_metadata_path = ""
         """The directory that held the metadata before, and that no longer belongs to the group."""
         self._lag = read_lag(Path(settings.data_dir), settings.group)
-        self._marker_written = marker == ReplicaMarker(self._metadata_path)
+        self._marker_written = marker == ReplicaMarker(self._metadata_path, has_serials=True)
+        self._is_marker_optional = marker == ReplicaMarker(self._metadata_path)
+        """Whether the marker of an earlier release can stay if the node's disk is full."""
         self.incarnation = incarnation_tracker_for(run_dir, settings.group)
         self.serial_file = serial_file_for(Path(settings.data_dir), settings.group)
         self._roots: dict[str, int] = {}
@@ -531,16 +535,20 @@ class OpenReplica:
             return
         try:
             ensure_private_directory(self._marker_file.parent)
-            replace_file(self._marker_file, dataclass_json.encode(ReplicaMarker(self._metadata_path)))
+            if not any(self.serial_file.serials):  # The new marker must not vouch for the file of another replica.
+                self.serial_file.path.unlink(missing_ok=True)
+            marker = ReplicaMarker(self._metadata_path, has_serials=True)
+            records.write(self._marker_file, dataclass_json.encode(marker))
         except OSError as e:
-            raise Refused(
-                msg(
-                    "directory_replica.marker_failed",
-                    "cannot record the replica in {path}: {output}; check that disk",
-                    path=self._marker_file,
-                    output=e.strerror,
-                )
-            ) from None
+            if not self._is_marker_optional:
+                raise Refused(
+                    msg(
+                        "directory_replica.marker_failed",
+                        "cannot record the replica in {path}: {output}; check that disk",
+                        path=self._marker_file,
+                        output=e.strerror,
+                    )
+                ) from None
         self._marker_written = True
         for name in _METADATA_FILES if self._old_metadata_path else ():
             with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
@@ -578,7 +586,7 @@ def mark_replica_unmanaged(data_dir: Path, run_dir: Path, group: str, paths: Col
     if marker is not None:
         sole_writer_tracking.release(run_dir, group, paths)
         ensure_private_directory(file.parent)
-        replace_file(file, dataclass_json.encode(replace(marker, left=True)))
+        records.write(file, dataclass_json.encode(replace(marker, left=True)))
         incarnation_tracker_for(run_dir, group).end()
 
 
@@ -600,15 +608,15 @@ def marker_file(data_dir: Path, group: str) -> Path:
 
 def remove_marker(data_dir: Path, group: str) -> None:
     """Forget that this node has had a replica of the group. Raises ``OSError``."""
-    for file in (marker_file(data_dir, group), serial_file_for(data_dir, group).path):
-        if file.exists():
-            file.unlink()
-            sync_directory(file.parent)
+    records.remove(marker_file(data_dir, group))
+    serial_file_for(data_dir, group).path.unlink(missing_ok=True)
 
 
 def serial_file_for(data_dir: Path, group: str) -> SerialFile:
-    """Return the file that records how far the replica's own files have been written."""
-    return SerialFile(marker_file(data_dir, group).with_suffix(".serials"))
+    """Return the file that records how far the replica's own files have been written. Raises ``OSError``."""
+    file = marker_file(data_dir, group)
+    marker = _read_marker(file)
+    return SerialFile(file.with_suffix(".serials"), is_void=marker is not None and not marker.has_serials)
 
 
 def incarnation_tracker_for(run_dir: Path, group: str) -> IncarnationTracker:
@@ -619,11 +627,11 @@ def incarnation_tracker_for(run_dir: Path, group: str) -> IncarnationTracker:
 def _read_marker(file: Path) -> ReplicaMarker | None:
     """Read the marker file. Return None if the node has never had a replica."""
     try:
-        content = file.read_bytes()
-    except FileNotFoundError:
-        return None
-    try:
-        marker: ReplicaMarker = dataclass_json.decode(ReplicaMarker, content)
-    except dataclass_json.DecodeError:
-        return ReplicaMarker()  # an earlier version left it empty
-    return marker
+        return records.read(file, _parse_marker, IfRemoved.ACCEPT)  # An administrator removes it for a new disk.
+    except records.Damaged:
+        return ReplicaMarker()
+
+
+def _parse_marker(content: bytes) -> ReplicaMarker:
+    marker: ReplicaMarker = dataclass_json.decode(ReplicaMarker, content) if content else ReplicaMarker()
+    return marker  # An earlier version left the file empty.

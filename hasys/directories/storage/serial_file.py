@@ -36,9 +36,10 @@ class Serials(NamedTuple):
 class SerialFile:
     """Stores the numbers in a thread of its own, so that the node's disk cannot delay the replica."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_void: bool = False) -> None:
+        """Read the file, unless it ``is_void`` because it may belong to an earlier replica."""
         self.path = path
-        content = read_or_empty(path)
+        content = b"" if is_void else read_or_empty(path)
         numbers = Serials(*_NUMBERS.unpack_from(content.ljust(_NUMBERS.size, b"\0")))
         self.is_damaged = content not in (b"", _encode(numbers))  # A crash during its creation leaves it empty.
         self.serials = Serials() if self.is_damaged else numbers

@@ -10,14 +10,22 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.storage.local_replica import OpenReplica
+from hasys.directories.storage.local_replica import OpenReplica, serial_file_for
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
+from hasys.directories.storage.serial_file import SerialFile, Serials
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.proofs import proves
 from tests.support.directories.manual_loop import ManualLoop
 from tests.support.messages import pattern
+
+
+def test_serials_that_an_earlier_release_has_left_behind_do_not_apply_to_its_new_replica(tmp_path: Path) -> None:
+    SerialFile(tmp_path / "directories/shop.serials").store(Serials(70, 900), durable=False)
+    assert serial_file_for(tmp_path, "shop").serials == (70, 900)
+    (tmp_path / "directories/shop.known").write_text('{"is": "Known", "path": "/srv/data", "left": false}')
+    assert serial_file_for(tmp_path, "shop").serials == (0, 0)
 
 
 @proves("D6")

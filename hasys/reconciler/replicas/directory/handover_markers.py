@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.storage.local_replica import marker_file
+from hasys.util import records
 from hasys.util.files import ensure_private_directory, read_or_empty, replace_file
 
 
@@ -20,7 +21,17 @@ class HandoverMarkers:
     def mark_given(self) -> None:
         """Keep this node from starting alone. Raises ``OSError``."""
         ensure_private_directory(self.given.parent)
-        replace_file(self.given, b"")
+        records.write(self.given, b"")
+
+    def is_given(self) -> bool:
+        try:
+            return records.read(self.given, bytes) is not None
+        except (records.Damaged, OSError):
+            return True
+
+    def clear_given(self) -> None:
+        """Call this when the store has accepted this node as primary. Raises ``OSError``."""
+        records.remove(self.given)
 
     def mark_reported(self, cluster_generation: int) -> None:
         """Record that the store knows every change of the set. A reboot removes this marker."""

@@ -109,7 +109,7 @@ class StoreRequestHandler:
             return control_protocol.StoreReply(query.number)
         is_overridden = context.is_overridden(self._group)
         if is_overridden or (context.local.is_two_node and not context.has_leader()):
-            if isinstance(change, Begin) and not is_overridden and self._markers.given.exists():
+            if isinstance(change, Begin) and not is_overridden and self._markers.is_given():
                 reason = msg(
                     "agent_directory.move_pending",
                     "the group was moving to the other node; it starts when the nodes can reach each other",
@@ -155,7 +155,7 @@ class StoreRequestHandler:
             self._may_have_local_changes = False
             if decisions == self._decisions_alone:  # A late response may predate a decision that was made alone.
                 self._mark_reported()
-            await to_thread.run_sync(self._remove_give_back_marker)
+            await to_thread.run_sync(self._markers.clear_given)
             if isinstance(change, Begin) and not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
                 return control_protocol.StoreReply(query.number)
         self._record_membership_events(previous, answer, state)
@@ -344,9 +344,6 @@ class StoreRequestHandler:
             self._markers.mark_reported(self._context.cache.cluster_generation)
         else:  # After a downgrade, no agent would clear the marker.
             self._markers.untrack()
-
-    def _remove_give_back_marker(self) -> None:
-        self._markers.given.unlink(missing_ok=True)
 
     def _record_membership_events(
         self, previous: CopySet | None, answer: control_protocol.StoreReply, state: State | None

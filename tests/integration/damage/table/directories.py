@@ -18,13 +18,14 @@ from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.messages import VerificationState
 from hasys.directories.protocol.storage_interfaces import SpoolDamagedError
-from hasys.directories.storage import write_intent_log
+from hasys.directories.storage import local_replica, write_intent_log
 from hasys.directories.storage.local_replica import OpenReplica, ReplicaLostError
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.verification_file import VerificationFile
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from tests.support.damage import Damage, Outcome, Specimen, StoredFile
+from hasys.reconciler.replicas.directory.handover_markers import HandoverMarkers
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, record_files
 from tests.support.directories.inline_loop import InlineLoop
 from tests.support.directories.manual_loop import ManualLoop
 
@@ -141,6 +142,16 @@ def _prepare_verification(root: Path) -> Specimen:
     return Specimen(root / "compared", versions[0], read)
 
 
+def _write_marker(root: Path, version: int) -> None:
+    if version == 1:
+        (root / "data").mkdir()
+        (root / "run/directories").mkdir(parents=True)
+        with _run_worker(root, []) as opened:
+            opened.metadata_file.write(_METADATA, lambda: None)
+    else:
+        local_replica.mark_replica_unmanaged(root / "lib", root / "run", "shop", ())
+
+
 def _outcomes(default: Outcome, **others: Outcome) -> dict[Damage, Outcome]:
     return {damage: others.get(damage.name.lower(), default) for damage in Damage}
 
@@ -156,6 +167,28 @@ _REPAIRED_IF_USED = _REPAIRED | _UNAFFECTED
 """For a file with bytes on which nothing depends, such as preallocated space."""
 _SPOOL_WRITERS = "directories/storage/spool_file.py:add", "directories/storage/spool_file.py:_write_checksums"
 FILES = [
+    *record_files(
+        "lib/directories/shop.known",
+        tuple(f"directories/storage/local_replica.py:{name}" for name in ("_write_marker", "mark_replica_unmanaged")),
+        _write_marker,
+        lambda root: local_replica._read_marker(local_replica.marker_file(root / "lib", "shop")),
+        Outcome.DROPPED,
+    ),
+    *record_files(
+        "data/directories/shop.site",
+        ("directories/storage/local_replica.py:_write_lag",),
+        lambda root, until: local_replica._write_lag(
+            local_replica.lag_file(root / "data", "shop"), local_replica.ReplicaLag(until, "n1")
+        ),
+        lambda root: local_replica.read_lag(root / "data", "shop"),
+        Outcome.DROPPED,
+    ),
+    *record_files(
+        "data/directories/shop.given",
+        ("reconciler/replicas/directory/handover_markers.py:mark_given",),
+        lambda root, _: HandoverMarkers(root / "data", root / "run", "shop").mark_given(),
+        lambda root: HandoverMarkers(root / "data", root / "run", "shop").is_given(),
+    ),
     _replica_file(
         "data/.hasys/lists",
         ("write_intent_log.py:__init__", "write_intent_log.py:_replace_with_compacted"),
