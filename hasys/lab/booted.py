@@ -32,7 +32,10 @@ printf '[Unit]\\nDefaultDependencies=no\\nAllowIsolate=yes\\n' >/run/targets/{DO
 printf '[Service]\\nStandardOutput=append:%s\\nStandardError=inherit\\nEnvironment={UNIT}=%%n\\n' "$log" \\
   >"$disk/systemd/system/service.d/log.conf"
 if [ "$2" = whole ]; then
-  echo BindReadOnlyPaths= >>"$disk/systemd/system/service.d/log.conf"  # some want /dev/log, which is not there
+  # Some units mount /dev/log, which is not there. Those of hasys keep their mounts, which may hold hasys itself.
+  printf '[Service]\\nBindReadOnlyPaths=\\n' >"$disk/systemd/system/service.d/mounts.conf"
+  mkdir -p /run/targets/hasys-.service.d
+  ln -sf /dev/null /run/targets/hasys-.service.d/mounts.conf
   for path in /etc /home /opt /root /srv /usr/local /var/cache /var/lib /var/log /var/mail /var/spool /var/www; do
     [ -d $path ] || continue
     own=$disk/own/$(echo $path | tr / -)

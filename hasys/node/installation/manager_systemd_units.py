@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import shlex
+import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 
+import hasys
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
@@ -20,6 +23,8 @@ from hasys.workflows.progress import ProgressCallback
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _LIBRARIES = ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2")
+_PRIVATE_TMP_DIRS = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108  # Only compared.
+"""The directories that systemd replaces by empty ones for every dynamic user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +67,7 @@ NoNewPrivileges=yes
 ProtectSystem=strict
 ProtectHome=read-only
 PrivateTmp=yes
-PrivateDevices=yes
+{render_mounts(list_program_directories())}PrivateDevices=yes
 ProtectKernelTunables=yes
 ProtectKernelModules=yes
 ProtectControlGroups=yes
@@ -91,6 +96,8 @@ WantedBy=multi-user.target
                     "--key, or run the web manager on a machine with systemd 247 or later",
                 )
             )
+        if obstacle := describe_unreadable_program(list_program_directories()):
+            raise Refused(obstacle)
         unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)
         was_running = systemd.is_active(self.unit)
         systemd.enable_and_start(self.unit)
@@ -140,6 +147,38 @@ WantedBy=multi-user.target
             )
 
 
+def list_program_directories() -> list[Path]:
+    """Return the directories with the Python and the packages that a service runs, by their given and real paths."""
+    given = [Path(sys.prefix), Path(sys.base_prefix), Path(hasys.__file__).parent]
+    paths = {*given, *(path.resolve() for path in given)}
+    return sorted(path for path in paths if paths.isdisjoint(path.parents))
+
+
+def _is_in_private_tmp(directory: Path) -> bool:
+    return any(map(directory.is_relative_to, _PRIVATE_TMP_DIRS))
+
+
+def render_mounts(directories: Iterable[Path]) -> str:
+    """Return the settings that show a service those of the directories that its private /tmp would hide."""
+    hidden = (str(path).replace("%", "%%") for path in directories if _is_in_private_tmp(path))
+    return "".join(f'BindReadOnlyPaths="{path}"\n' for path in hidden)
+
+
+def describe_unreadable_program(directories: Iterable[Path]) -> str:
+    """Return why a dynamic user cannot enter one of the directories, or "" if it can enter all."""
+    for directory in directories:
+        parents = () if _is_in_private_tmp(directory) else directory.parents  # systemd creates those of a mount.
+        if closed := next((path for path in (directory, *parents) if not path.stat().st_mode & stat.S_IXOTH), None):
+            return msg(
+                "install.program_unreadable",
+                "the service runs as a user of its own, who cannot read hasys in {directory}; install hasys in a "
+                "directory such as /opt/hasys, or run: chmod o+rx {path}",
+                directory=directory,
+                path=shell_word(str(closed)),
+            )
+    return ""
+
+
 NOTIFIER_SERVICE = SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
 
 
@@ -147,10 +186,10 @@ def render_notifier_unit() -> str:
     return NOTIFIER_SERVICE.render_unit(["manager", "notifier", "run", "--data", str(NOTIFIER_DIR)])
 
 
-def describe_missing_libraries() -> str:
-    """Return how to install the libraries of the manager and the notifier, or "" if this machine has them."""
+def describe_installation_obstacle() -> str:
+    """Return why this installation of hasys cannot run the manager or the notifier as a service, or "" if it can."""
     if all(map(find_spec, _LIBRARIES)):
-        return ""
+        return describe_unreadable_program(list_program_directories())
     return msg(
         "manager_protection.extra_missing",
         "the libraries of the web manager are not installed; run: {command}",
