@@ -1,7 +1,7 @@
 """Guests with SELinux or AppArmor, in which hasys is installed in a virtual environment.
 
-They run on User Mode Linux, which has both security modules. The root file system that other guests share with the host
-has no labels, so each of these has a labeled ext4 disk.
+They run on User Mode Linux, or under QEMU where that does not boot. Both kernels have both security modules. The root
+file system that other guests share with the host has no labels, so each of these has a labeled ext4 disk.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from hasys.lab.switch import NETWORKS, port_name
 from hasys.node.doctor.selinux import MODULE_FILE
 from tests import ROOT
 from tests.e2e.vm import uml
-from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, build_image
+from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image
 from tests.e2e.vm.servers import GuestMachine, in_switch_netns
-from tests.e2e.vm.vmlab import image
+from tests.e2e.vm.vmlab import image, qemu
 
 DIRECTORY = Path(f"{IMAGE_DIR}-confined")
 DISK = DIRECTORY / "disk.img"
@@ -141,8 +141,8 @@ def _write_disk(root: Path) -> None:
 class _Guest(uml.Guest):
     """A guest that runs at normal priority, because these tests assert no timing."""
 
-    def select_security_module(self, name: str) -> None:
-        self._command += [f"security={name}", "enforcing=1"]
+    def add_kernel_options(self, options: Sequence[str]) -> None:
+        self._command += options
 
     def _prioritize(self, kernel: int) -> None:
         pass
@@ -162,11 +162,15 @@ class ConfinedMachine(GuestMachine):
                 run("ip", "-n", lab.switch.netns, *line.split())
         taps = {port: f"10.{77 + n}.0.{spec.host}/24" for n, port in enumerate(self.ports)}
         disks = [str(disk), self._create_disk(lab.record.data, "volume", 64 << 20)]
-        self._guest = _Guest(
-            DIRECTORY, spec.name, taps, disks, _MEMORY_MIB, lab.record.data / "run", (), "/vml/disk-init",
-            _end_with_parent,
-        )  # fmt: skip
-        self._guest.select_security_module(lab.security)
+        run_dir, init, options = lab.record.data / "run", "/vml/disk-init", [f"security={lab.security}", "enforcing=1"]
+        if uml.boots(DIRECTORY):
+            self._guest = _Guest(DIRECTORY, spec.name, taps, disks, _MEMORY_MIB, run_dir, (), init, _end_with_parent)
+            self._guest.add_kernel_options(options)
+        else:
+            self._guest = qemu.Guest(
+                DIRECTORY, spec.name, run_dir, accelerator=accelerator(), taps=taps, disks=disks, memory=_MEMORY_MIB,
+                init=init, preexec=_end_with_parent, kernel_options=options,
+            )  # fmt: skip
 
     def power_on(self) -> None:
         """Start the guest without waiting for its boot."""

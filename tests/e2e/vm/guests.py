@@ -130,6 +130,12 @@ def accelerator() -> str:
     return cache_file.read_text()
 
 
+@cache
+def should_use_uml() -> bool:
+    """Return whether User Mode Linux is the fastest way to run a guest that works on this host."""
+    return accelerator() != "kvm" and uml.boots(IMAGE_DIR)
+
+
 def create_guest(
     name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path, init: str, *, use_uml: bool,
     shares: Sequence[tuple[str, str]] = (),
@@ -242,7 +248,7 @@ class VmEnv:
     """Whether the members use long connection timeouts (tests/e2e/vm/patient.py), for tests that assert no timing."""
     GUEST_MEMORY_MIB = MEMORY_MIB
     PREFER_UML = False
-    """Whether to use User Mode Linux (tests/e2e/vm/uml.py) on a host without KVM.
+    """Whether to use User Mode Linux (tests/e2e/vm/uml.py) on a host without KVM, provided that it boots there.
 
     Such guests support neither a watchdog nor a group with an address.
     """
@@ -250,7 +256,7 @@ class VmEnv:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self._build_image()  # This needs the host's network, which the process is about to leave.
-        self.uses_uml = self.PREFER_UML and accelerator() != "kvm"
+        self.uses_uml = self.PREFER_UML and should_use_uml()
         self._create_network()
         self.client = directory / "cluster" / "client" / "client.yaml"
         self._etcd = EtcdServer(directory, address=HOST) if USE_ETCD else None

@@ -19,7 +19,7 @@ from tests.e2e.manual.images import Images
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import ADDRESSES, Servers
 from tests.e2e.vm import uml
-from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, SLOW_TIMEOUT, accelerator, create_guest
+from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, SLOW_TIMEOUT, create_guest, should_use_uml
 from tests.e2e.vm.servers import in_switch_netns
 from tests.e2e.vm.systemd_guests import install_systemd_init
 from tests.e2e.vm.vmlab import image
@@ -75,7 +75,7 @@ class GuestServer:
         self._console = lab.record.data / "run" / f"{name}.console"
         self._guest = create_guest(
             name, {port: f"{address}/24"}, [str(disk) for disk in disks], MEMORY_MIB, lab.record.data, INIT_PROGRAM,
-            use_uml=accelerator() != "kvm", shares=[(str(root), _IMAGE_MOUNT_POINT)],
+            use_uml=should_use_uml(), shares=[(str(root), _IMAGE_MOUNT_POINT)],
         )  # fmt: skip
         lab.on_close(self.power_off)
         self._start()

@@ -19,7 +19,7 @@ from hasys.lab.lab import Lab  # noqa: TID251  # The process tracker cannot see 
 from hasys.lab.machine import Spec
 from hasys.lab.shell import LabError, enter_netns, run
 from hasys.lab.switch import NETWORKS, port_name
-from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image, create_guest, restore_netns
+from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, build_image, create_guest, restore_netns, should_use_uml
 from tests.e2e.vm.systemd_guests import INIT_PROGRAM, install_systemd_init
 from tests.e2e.vm.vmlab import qemu
 
@@ -77,7 +77,7 @@ class GuestMachine:
             for line in (f"tuntap add {port} mode tap", f"link set {port} master {network} up"):
                 run("ip", "-n", lab.switch.netns, *line.split())
         taps = {port: f"10.{77 + n}.0.{spec.host}/24" for n, port in enumerate(self.ports)}
-        use_uml = accelerator() != "kvm"
+        use_uml = should_use_uml()
         self._guest = create_guest(spec.name, taps, disks, MEMORY_MIB, lab.record.data, INIT_PROGRAM, use_uml=use_uml)
 
     def _create_disk(self, data: Path, purpose: str, size: int) -> str:

@@ -26,6 +26,8 @@ from tests.e2e.vm.vmlab.qemu import mac
 PACKAGE, KERNEL = "user-mode-linux", "linux.uml"
 _DISABLE_BUILTIN_WATCHDOG = "initcall_blacklist=harddog_miscdev_init"
 """The built-in watchdog needs a helper program on the host, and would take /dev/watchdog away from softdog."""
+_TRIAL_PATH, _TRIAL_OUTPUT = "vml/uml-trial", "VML-PROBE-OK"
+_TRIAL_TIMEOUT = 60.0
 INIT_PATH = "vml/uml-init"
 INIT_SCRIPT = """#!/bin/sh
 # The first process: a writable layer over the tree, then what the lab's guests begin with.
@@ -71,6 +73,38 @@ def _unpack(image_dir: Path) -> None:
     shutil.rmtree(download_dir)
 
 
+def boots(image_dir: Path, timeout: float = _TRIAL_TIMEOUT) -> bool:
+    """Return whether a trial guest runs a program. On some Xeon processors, the kernel panics at its first process."""
+    _install_script(image_dir / "root" / _TRIAL_PATH, f"#!/bin/sh\necho {_TRIAL_OUTPUT}\nexec sleep {timeout:g}\n")
+    command = [*_boot(image_dir, _TRIAL_PATH, 64), "quiet"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as trial:
+        assert trial.stdout is not None
+        deadline = threading.Timer(timeout, trial.kill)  # A kernel may also hang after its panic.
+        deadline.start()
+        try:
+            return any(_TRIAL_OUTPUT.encode() in line for line in trial.stdout)
+        finally:
+            deadline.cancel()
+            trial.kill()
+
+
+def _boot(image_dir: Path, init: str, memory: int) -> list[str]:
+    """Return the command that boots a guest. The guest ends with that command, and its signals reach nothing else."""
+    return [
+        "unshare", "--pid", "--mount-proc", "--fork", "--kill-child", "--",
+        str(image_dir / KERNEL), f"mem={memory}M", "rootfstype=hostfs", f"rootflags={image_dir / 'root'}", "ro",
+        f"init=/{init}", "con=null", "con0=null,fd:1", "ssl=null", _DISABLE_BUILTIN_WATCHDOG,
+    ]  # fmt: skip
+
+
+def _install_script(path: Path, text: str) -> None:
+    """Replace a script atomically, because other guests may be running it."""
+    temporary = path.with_name(f".{os.getpid()}-{threading.get_ident()}")
+    temporary.write_text(text)
+    temporary.chmod(0o755)
+    temporary.rename(path)
+
+
 def raise_priority(pid: int) -> None:
     """Raise the scheduling priority of a guest's session.
 
@@ -93,18 +127,12 @@ class Guest:
         :param preexec: is called in the new process before the kernel starts.
         """
         directory.mkdir(parents=True, exist_ok=True)
-        init = image_dir / "root" / INIT_PATH
-        temporary = init.with_name(f".{os.getpid()}-{name}")
-        temporary.write_text(INIT_SCRIPT)
-        temporary.chmod(0o755)
-        temporary.rename(init)
+        _install_script(image_dir / "root" / INIT_PATH, INIT_SCRIPT)
         self.name = name
         self._console, self._preexec = directory / f"{name}.console", preexec
         self._command = [
             "taskset", "-c", str(sorted(os.sched_getaffinity(0))[int(name[-1]) % len(os.sched_getaffinity(0))]),
-            "unshare", "--pid", "--mount-proc", "--fork", "--kill-child", "--",
-            str(image_dir / KERNEL), f"mem={memory}M", "rootfstype=hostfs", f"rootflags={image_dir / 'root'}", "ro",
-            f"init=/{INIT_PATH}", "con=null", "con0=null,fd:1", "ssl=null", _DISABLE_BUILTIN_WATCHDOG,
+            *_boot(image_dir, INIT_PATH, memory),
             *(f"vec{n}:transport=tap,ifname={tap},mac={mac(name, n)},depth=64,gro=1" for n, tap in enumerate(taps)),
             *(f"ubd{'abc'[n]}={disk}" for n, disk in enumerate(disks)),
             *(f"uml.share={source}:{target}" for source, target in shares),
