@@ -25,13 +25,14 @@ def timed_stop(group: str, reason: str, *, is_renewal: bool = False) -> pb.Opera
 
 @asynccontextmanager
 async def renewing_stop(cluster: Client, group: str, reason: str) -> AsyncIterator[None]:
-    """Extend a :func:`timed_stop` while the block runs. The leader ignores a renewal that follows the start."""
+    """Extend a :func:`timed_stop` while the block runs. A renewal that follows the start has no effect."""
 
     async def renew() -> None:
         while True:
             await asyncio.sleep(RENEWAL_SECONDS)
             with suppress(HasysError):  # The command's own requests report an outage.
-                if (await cluster.get("Group", group)).group.status.starts_at:
+                groups = (obj.group for obj in (await cluster.list("Group")).objects)  # An agent has no "get".
+                if any(item.metadata.name == group and item.status.starts_at for item in groups):
                     await cluster.create_operation(timed_stop(group, reason, is_renewal=True))
 
     renewals = asyncio.create_task(renew())

@@ -159,6 +159,8 @@ class LocalClient:
             metadata=pb.Metadata(name="local"), spec=spec, status=pb.OperationStatus(state="Running")
         )
         operation.spec.actor = os.environ.get(REQUESTER_VARIABLE) or os.environ.get("SUDO_USER") or "root"
+        if spec.type == pb.OperationSpec.Stop and spec.internal:  # A renewal runs beside the operation that is watched.
+            return await self._execute(operation)
         self._pending = asyncio.create_task(self._execute(operation))
         return operation
 

@@ -1,7 +1,8 @@
 """Stops of groups while there is no leader, by an operator or for a shutdown.
 
 The node keeps its right to such a group, so no other node starts it. An operator's stop is a file, which outlasts a
-reboot, until a leader has recorded the stop.
+reboot, until a leader has recorded the stop. A stop with a time limit belongs to a command that renews it. It has no
+file, and so also ends with the agent.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.config import NodeConfig
 from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -56,6 +58,7 @@ class LocalStops:
         self._store, self._on_change = store, on_change
         self._added = anyio.Event()
         self._resubmit_at: dict[str, float] = {}
+        self._deadlines: dict[str, float] = {}
         with suppress(OSError):
             for name in records.list_names(directory):  # A stop that an earlier version has ended must not return.
                 if records.is_marked(directory / name, records.IfRemoved.ACCEPT):
@@ -65,6 +68,20 @@ class LocalStops:
         """Stop a group. Raises ``OSError`` without any effect."""
         await to_thread.run_sync(ensure_private_directory, self._directory)
         await to_thread.run_sync(records.write, self._directory / group, b"")
+        self._deadlines.pop(group, None)
+        self._activate(group)
+
+    def add_timed(self, group: str, seconds: float, *, is_renewal: bool) -> None:
+        """Stop a group for a time. An operator's stop stays in effect, and a renewal never stops a started group."""
+        if group in self._deadlines or not (is_renewal or group in self._context.local_stops):
+            self._deadlines[group] = anyio.current_time() + seconds
+            self._activate(group)
+
+    def get_seconds_left(self, group: str) -> int:
+        """Return the remaining time of a timed stop, which is at least 1, or 0 if the group has no such stop."""
+        return max(1, math.ceil(self._deadlines[group] - anyio.current_time())) if group in self._deadlines else 0
+
+    def _activate(self, group: str) -> None:
         self._context.local_stops.add(group)
         self._added.set()
         self._on_change()
@@ -72,19 +89,23 @@ class LocalStops:
     async def remove(self, group: str) -> None:
         """Let a group run again. Raises ``OSError``."""
         if group in self._context.local_stops:
-            await to_thread.run_sync(records.remove, self._directory / group)
+            if self._deadlines.pop(group, None) is None:
+                await to_thread.run_sync(records.remove, self._directory / group)
             self._context.local_stops.discard(group)
             self._resubmit_at.pop(group, None)
             self._on_change()
 
     async def run(self) -> None:
-        """Hand the stops over whenever there is a leader, until cancelled."""
+        """End the stops that have expired, and hand the others over whenever there is a leader, until cancelled."""
         context = self._context
         while True:
             if not context.local_stops:
                 self._added = anyio.Event()
                 await self._added.wait()
             await anyio.sleep(POLL_SECONDS)
+            for group in [name for name, deadline in self._deadlines.items() if deadline <= anyio.current_time()]:
+                log.warning("%s: the timed stop has expired", group)
+                await self.remove(group)
             for group in sorted(context.local_stops) if context.has_leader() and not context.cache.stale else ():
                 try:
                     await self._hand_over(group)
@@ -104,12 +125,17 @@ class LocalStops:
             return  # An older assignment would start the group.
         if assignment.stopped or assignment.node not in ("", context.node):  # Another node's service is never stopped.
             await self.remove(group)
-        elif assignment.node and anyio.current_time() >= self._resubmit_at.get(group, 0.0):
+        elif (
+            assignment.node
+            and group in context.local_stops
+            and anyio.current_time() >= self._resubmit_at.get(group, 0.0)
+        ):
             self._resubmit_at[group] = anyio.current_time() + RESUBMIT_SECONDS
             reason = "requested while there was no majority"
-            await self._store.create_operation(
-                pb.OperationSpec(type=pb.OperationSpec.Stop, group=group, node=context.node, reason=reason)
-            )
+            spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=group, node=context.node, reason=reason)
+            if seconds := self.get_seconds_left(group):
+                spec.lasts.CopyFrom(duration(seconds))
+            await self._store.create_operation(spec)
 
 
 class LocalShutdown:

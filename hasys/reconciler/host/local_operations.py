@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema import kinds
 from hasys.api.schema.operation_validation import LOCAL_TYPES
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.schema.restart_plan import plan_restart
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
@@ -90,7 +91,8 @@ class LocalOperations:
         for name, stored in cache.groups.items():
             held = self._groups.get(name)
             phase = held.local_phase if held is not None else None
-            listing.objects.add(group=stored).group.status.phase = phase or ""
+            shown, seconds_left = listing.objects.add(group=stored).group.status, self._stops.get_seconds_left(name)
+            shown.phase, shown.starts_at = phase or "", seconds_left and now().seconds + seconds_left
             for resource_name, resource in cache.resources(name).items():
                 obj, status = kinds.wrap(resource), pb.ResourceStatus()
                 if held is not None and phase:
@@ -144,7 +146,11 @@ class LocalOperations:
                 msg("local_operation.no_resource", "{group} has no resource {name}", group=spec.group, name=spec.step)
             )
         log.warning("%s: %s by %s without a majority", spec.group, _Type.Type.Name(spec.type), spec.actor)
-        if spec.type == _Type.Stop:
+        if spec.type == _Type.Stop and spec.HasField("lasts"):
+            self._stops.add_timed(spec.group, spec.lasts.seconds, is_renewal=spec.internal)
+            if spec.internal:
+                return
+        elif spec.type == _Type.Stop:
             await self._stops.add(spec.group)
         elif spec.type == _Type.Restart and self._can_restart_in_place(spec, held):
             await held[0].restart_in_place(spec.step)

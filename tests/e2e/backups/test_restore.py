@@ -251,6 +251,25 @@ def test_lone_survivor_waits_for_the_repository_and_restores_without_a_leader() 
 
 @pytest.mark.deep
 @pytest.mark.timeout(600)
+def test_service_returns_if_a_restore_without_a_leader_is_killed_after_the_stop() -> None:
+    with running_site("alone-allowed", bothMayWrite=True) as site:
+        active = site.write("evil")
+        survivor = site.cluster.machine(site.other(active))
+        site.cluster.machine(active).power_off()
+        site.expect_start("evil")
+        restore = site.cluster.command("data", "restore", "shop", "--backup", site.good, "--yes")
+        with survivor.spawn(*restore) as process:
+            try:
+                assert wait_until(lambda: not find_processes(survivor, "signal.pause"), 150, 0.002)
+            finally:
+                for pid in find_processes(survivor, "--backup"):
+                    os.kill(pid, signal.SIGKILL)
+                process.kill()
+        site.expect_start("evil")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(600)
 @pytest.mark.page(
     "guides/restore.md",
     "Restore deleted or damaged files",

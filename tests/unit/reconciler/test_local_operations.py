@@ -14,6 +14,7 @@ import pytest
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.host.local_operations import LocalOperations
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.timed_stops import STOP_SECONDS, timed_stop
 from tests.support.messages import has_message
 from tests.support.reconciler.fakes import NODE, AgentHarness, app, group, running_agent
 
@@ -41,6 +42,10 @@ class Survivor:
         """Carry out an operation, and return its error."""
         status = (await self.operations.execute(pb.OperationSpec(type=kind, group=name))).status
         return "" if status.state == "Succeeded" else status.message or status.state
+
+    async def stop_for_a_time(self, *, is_renewal: bool = False) -> None:
+        operation = await self.operations.execute(timed_stop("web", "restore", is_renewal=is_renewal))
+        assert operation.status.state == "Succeeded", operation
 
     def take_actions(self) -> list[str]:
         return [line for line in self.agent.take_log() if line.split()[0] in ("start", "stop", "kill", "release")]
@@ -105,6 +110,43 @@ async def test_stop_keeps_the_right_and_outlasts_a_reboot(tmp_path: Path) -> Non
         assert has_message(await survivor.run("Retry"), "local_operation.stopped")
         assert await survivor.run("Start") == ""
         assert survivor.take_actions() == ["start db", "start site"]
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_timed_stop_ends_unless_it_is_renewed(tmp_path: Path, is_paused: bool) -> None:
+    async with alone(tmp_path, is_paused=is_paused) as survivor:
+        await survivor.stop_for_a_time()
+        for _ in range(3):
+            await anyio.sleep(STOP_SECONDS - 5)
+            assert not survivor.agent.running
+            assert any(obj.group.status.starts_at for obj in survivor.operations.list_objects().objects)
+            await survivor.stop_for_a_time(is_renewal=True)
+        await anyio.sleep(STOP_SECONDS + 5)
+        await survivor.stop_for_a_time(is_renewal=True)
+        await anyio.sleep(5)
+        assert survivor.take_actions() == ["stop site", "stop db", "start db", "start site"]
+
+
+@pytest.mark.parametrize("operator_is_first", [False, True])
+async def test_stop_of_an_operator_outlasts_a_timed_stop(tmp_path: Path, operator_is_first: bool) -> None:
+    async with alone(tmp_path) as survivor:
+        if operator_is_first:
+            await survivor.run("Stop")
+        await survivor.stop_for_a_time()
+        if not operator_is_first:
+            await survivor.run("Stop")
+        await anyio.sleep(2 * STOP_SECONDS)
+        assert not survivor.agent.running
+
+
+async def test_timed_stop_keeps_its_limit_with_a_returning_leader_and_ends_with_a_reboot(tmp_path: Path) -> None:
+    async with alone(tmp_path) as survivor:
+        await survivor.stop_for_a_time()
+        survivor.has_leader = True
+        await anyio.sleep(1)
+        assert [0 < spec.lasts.seconds <= STOP_SECONDS for spec in survivor.submitted] == [True]
+    async with alone(tmp_path) as survivor:
+        assert survivor.agent.running == {"db", "site"}
 
 
 async def test_stop_is_handed_over_to_a_returning_leader(tmp_path: Path) -> None:
