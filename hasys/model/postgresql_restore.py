@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
 
 WAIT_SECONDS = 300.0
 """The time after which the agent answers a request although the step continues. The client then repeats it."""
@@ -65,3 +66,24 @@ class RecoveryResult:
     """Why WAL that exists only on the restoring node could not be archived, or "" if nothing failed."""
     is_copy: bool = False
     """Whether the backup belongs to another group, whose stanza this one must only read."""
+    repository_error: str = field(default="", metadata={"omit_empty": True})
+    """Why one of several repositories was left out, or "" if all could be read."""
+
+
+def became_incomplete_error(node: str) -> Refused:
+    return Refused(
+        msg(
+            "postgresql_restore.became_incomplete",
+            "{node} no longer has the WAL of every commit, because its replica fell behind or is damaged; "
+            "repeat the restore",
+            node=node,
+        )
+    )
+
+
+def describe_skipped_repository(error: str) -> str:
+    return msg(
+        "postgresql_restore.repository_skipped",
+        "one of the repositories cannot be read and was left out ({error})",
+        error=error,
+    )

@@ -15,13 +15,14 @@ from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget, became_incomplete_error
 from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.postgresql.backup import make_read_only
 from hasys.workflows.postgresql.lookup import Database, find_database
+from hasys.workflows.timed_stops import renewing_stop, timed_stop
 from hasys.workflows.tracking import TrackedCommand, dismiss, track_command
 
 if TYPE_CHECKING:
@@ -64,7 +65,8 @@ class Restore:
         """
         if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
             await self._check_still_complete(cluster, prepared, await self.prepare(cluster))
-        async with track_command(cluster, self.group, _REASON, self.remedy or self._format_command_line()) as tracked:
+        tracking = track_command(cluster, self.group, _REASON, self.remedy or self._format_command_line())
+        async with renewing_stop(cluster, self.group, _REASON), tracking as tracked:
             return await self.replace_data(cluster, prepared, tracked)
 
     def _format_command_line(self) -> str:
@@ -83,8 +85,8 @@ class Restore:
         before = await self._reload(cluster)
         if prepared.is_copy:
             await make_read_only(cluster, before)
-        if stopped_on is None:
-            await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
+        if stopped_on is None:  # If this command dies, the group starts again, on either the old or the restored data.
+            await self._run(cluster, timed_stop(self.group, _REASON))
         previous = (await self._reload(cluster)).record
         try:
             result = await self._request(cluster, postgresql_steps.restore_commit(*self.database.key, self.target))
@@ -113,14 +115,7 @@ class Restore:
         """Discard the restore and raise ``Refused`` if it may lack commits, unless the administrator knows that."""
         if prepared.is_complete and not result.is_complete:
             await self.discard(cluster)
-            raise Refused(
-                msg(
-                    "postgresql_restore.became_incomplete",
-                    "{node} no longer has the WAL of every commit, because its replica fell behind or is damaged; "
-                    "repeat the restore",
-                    node=self.node,
-                )
-            )
+            raise became_incomplete_error(self.node)
 
     async def _check_replaced(self, cluster: Client, previous: pb.Copies) -> None:
         """Raise ``Refused`` if the group runs with its previous data. A replacement gives up the previous timeline."""

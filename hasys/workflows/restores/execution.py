@@ -31,7 +31,7 @@ from hasys.model.data_restore import (
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.placement_records import Phase
 from hasys.model.postgresql_backup_actions import read_only_message
-from hasys.model.postgresql_restore import RecoveryResult
+from hasys.model.postgresql_restore import RecoveryResult, describe_skipped_repository
 from hasys.model.snapshots import format_time, select_snapshot
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import objects_pb2 as pb
@@ -78,7 +78,7 @@ class GroupRestore:
     async def _prepare(self, cluster: Client, *, backs_up: bool) -> None:
         plan = self._plan
         if plan.subject.is_unfinished:  # The service is down, and the attempts to finish would get in the way.
-            await self._stop(cluster, plan.subject)
+            await self._stop(cluster)
         self._on_progress(
             msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node)
         )
@@ -98,6 +98,9 @@ class GroupRestore:
         plan = self._plan
         if plan.database is not None:
             self._recovery = await plan.database.prepare(cluster)
+            if self._recovery.repository_error:
+                warning = describe_skipped_repository(self._recovery.repository_error)
+                self._on_progress(msg("cli_member.warning", "warning: {message}", message=warning))
             if self._recovery.is_copy:
                 warning = read_only_message(self._group, plan.database.database.resource.spec.backup.stanza)
                 self._on_progress(msg("cli_member.warning", "warning: {message}", message=warning))
@@ -143,15 +146,14 @@ class GroupRestore:
 
     async def accept_mixed_data(self, cluster: Client) -> None:
         plan = self._plan
-        await self._stop(cluster, plan.subject)
+        await self._stop(cluster)
         marker = Marker(plan.id, plan.node, Source(), phase=ACCEPTED)
         await call_step(cluster, plan.node, restore_steps.arm(self._group, marker), COMMAND)
         await self._run(cluster, _Operation(type=_Operation.Start, node=plan.node))
 
-    async def _stop(self, cluster: Client, subject: Subject) -> None:
-        """Stop the group. If this command dies, the leader starts it again, on either the old or the restored data."""
-        spec = timed_stop(self._group, COMMAND) if subject.has_leader else _Operation(type=_Operation.Stop)
-        await self._run(cluster, spec)
+    async def _stop(self, cluster: Client) -> None:
+        """Stop the group. If this command dies, it starts again, on either the old or the restored data."""
+        await self._run(cluster, timed_stop(self._group, COMMAND))
 
     def _on_fetch(self, percent: int) -> None:
         self._on_progress(describe_activity("Fetching", percent))
@@ -187,7 +189,7 @@ class GroupRestore:
 
     async def _arm(self, cluster: Client, before: Subject) -> None:
         plan = self._plan
-        await self._stop(cluster, before)
+        await self._stop(cluster)
         try:
             if self._needs_exact_backup:
                 self._previous = await self._back_up_for_lack_of_space(

@@ -15,6 +15,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore as postgresql_restore
 from hasys.workflows.postgresql.lookup import Database
 from hasys.workflows.postgresql.restore import Restore, choose_node
+from hasys.workflows.timed_stops import STOP_SECONDS
 from tests.support.messages import has_message, pattern
 
 COMPLETE = RecoveryResult("full", "1", 3, "0/3000060")
@@ -71,6 +72,7 @@ class FakeCluster:
         """The first step that finds commits missing."""
         self.starts_during_commit = False
         """Whether another administrator starts the group while the node commits the restore."""
+        self.stop_seconds = 0
         self._is_committed = False
         for name in ("find_database", "call_step"):
             monkeypatch.setattr(postgresql_restore, name, getattr(self, name))
@@ -96,6 +98,7 @@ class FakeCluster:
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
         self.steps.append(pb.OperationSpec.Type.Name(spec.type))
         if spec.type == pb.OperationSpec.Stop:
+            self.stop_seconds = spec.lasts.seconds
             self.group.status.assignment.node = ""
         elif spec.force or not self.group.status.assignment.node:
             self._start(spec.node or "n2")
@@ -155,3 +158,12 @@ async def test_a_copy_becomes_read_only_before_its_group_stops(monkeypatch: pyte
     cluster = Cluster(monkeypatch)
     await cluster.install("n2", replace(COMPLETE, is_copy=True))
     assert cluster.steps == ["restore-prepare", "readOnly=True", "Stop", "restore-commit", "Start"]
+
+
+@pytest.mark.anyio
+async def test_the_stop_has_a_time_limit_so_that_it_ends_if_the_command_is_killed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = FakeCluster(monkeypatch)
+    await cluster.install("n2")
+    assert cluster.stop_seconds == STOP_SECONDS

@@ -22,7 +22,7 @@ from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable, Unknown
 from hasys.model.postgresql_backup_actions import read_only_message
-from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget, describe_skipped_repository
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql.lookup import find_database
 from hasys.workflows.postgresql.restore import Restore, cancel_restores, choose_node, list_reachable_nodes
@@ -161,6 +161,9 @@ def _prepare(job: Restore) -> RecoveryResult:
         ),
         err=True,
     )
+    if result.repository_error:
+        warning = describe_skipped_repository(result.repository_error)
+        echo(msg("cli_member.warning", "warning: {message}", message=warning), err=True)
     if not result.is_complete:
         echo(
             msg(

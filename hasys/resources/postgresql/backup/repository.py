@@ -63,19 +63,25 @@ class Stanza:
     """All backups, oldest first, including those from before a major upgrade."""
     last_segment: str = ""
     """The last WAL segment of the highest timeline in the current archives."""
+    error: str = ""
+    """Why a repository is missing from these contents, or "" if none is."""
 
 
-async def read_stanza(tool: PgBackRest) -> Stanza:
-    """Return the contents of the stanza. Raise ``PgBackRestFailed`` if a repository cannot be read."""
-    return parse_info(await tool.run("info", "--output=json"))
+async def read_stanza(tool: PgBackRest, *, for_restore: bool = False) -> Stanza:
+    """Return the contents of the stanza. Raise ``PgBackRestFailed`` if a repository cannot be read.
+
+    Every repository receives all WAL, so ``for_restore`` needs only one that is readable and has a backup.
+    """
+    return parse_info(await tool.run("info", "--output=json"), for_restore=for_restore)
 
 
-def parse_info(output: str) -> Stanza:
+def parse_info(output: str, *, for_restore: bool = False) -> Stanza:
     """Parse the JSON output of ``pgbackrest info`` for one stanza. Raise ``PgBackRestFailed`` if it shows an error."""
     info: Mapping[str, Any] = next(iter(json.loads(output)), {})
-    for status in (repository["status"] for repository in info.get("repo", ())):
-        if status["code"] == _STATUS_ERROR:
-            raise PgBackRestFailed(describe_failure(status["message"]))
+    statuses = (repository["status"] for repository in info.get("repo", ()))
+    error = next((describe_failure(status["message"]) for status in statuses if status["code"] == _STATUS_ERROR), "")
+    if error and not (for_restore and info.get("backup")):
+        raise PgBackRestFailed(error)
     archives = {
         (item["repo-key"], item["id"]): Archive(
             item["repo-key"], f"{item['version']}-{item['id']}", str(item["system-id"]), int(float(item["version"]))
@@ -87,7 +93,7 @@ def parse_info(output: str) -> Stanza:
     backups = [_parse_backup(item, archives) for item in info.get("backup", ()) if item.get("lsn")]
     names = {archive.name for archive in current.values()}
     last = max((item["max"] or "" for item in info.get("archive", ()) if item["id"] in names), default="")
-    return Stanza(tuple(current.values()), tuple(sorted(backups, key=lambda backup: backup.finished)), last)
+    return Stanza(tuple(current.values()), tuple(sorted(backups, key=lambda backup: backup.finished)), last, error)
 
 
 def _parse_backup(item: Mapping[str, Any], archives: Mapping[tuple[int, int], Archive]) -> Backup:

@@ -10,17 +10,17 @@ from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
-from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget, describe_skipped_repository
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data, data_directories
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed, describe_failure
-from hasys.resources.postgresql.backup.repository import Archive, Backup, read_stanza
+from hasys.resources.postgresql.backup.repository import Archive, Backup, Stanza, read_stanza
 from hasys.resources.postgresql.local_instance_discovery import query_setting
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore import archive_reader, backup_selection, local_wal
@@ -133,7 +133,15 @@ class Recovery:
 
     async def run(self, target: RecoveryTarget, current: CurrentHistory) -> RecoveryResult:
         """Recover to ``target``, and leave a stopped standby whose WAL ends there and whose files are on disk."""
-        stanza = await read_stanza(self._tool)
+        stanza = await read_stanza(self._tool, for_restore=True)
+        try:
+            return replace(await self._recover(stanza, target, current), repository_error=stanza.error)
+        except Refused as error:
+            if not stanza.error or isinstance(error, NoSpace):
+                raise
+            raise Refused(concat(error, "; ", describe_skipped_repository(stanza.error))) from None
+
+    async def _recover(self, stanza: Stanza, target: RecoveryTarget, current: CurrentHistory) -> RecoveryResult:
         backups = [
             backup
             for backup in stanza.backups

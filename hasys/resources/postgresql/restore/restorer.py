@@ -19,7 +19,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
-from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP, RecoveryResult, RecoveryTarget
+from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP, RecoveryResult, RecoveryTarget, became_incomplete_error
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.control_data import read_control, record_put_back
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -163,6 +163,9 @@ class Restorer:
                 )
             # The database has accepted further commits since the preparation.
             result = await self._recover(prepared.recovery, target, record) if target.is_latest else prepared.result
+            if prepared.result.is_complete and not result.is_complete:  # The command may not be alive to withdraw it.
+                await self._discard()
+                raise became_incomplete_error(self._context.node)
             result = replace(result, archive_error=await prepared.recovery.archive_local_files())
             await self._threads.run(prepared.recovery.restore_auto_conf)
             if target.entry:

@@ -210,7 +210,7 @@ async def test_latest_includes_the_commits_made_during_the_recovery() -> None:
         assert await restore(primary, LATEST) == list(range(7))
 
 
-async def test_latest_is_incomplete_if_the_last_wal_of_the_node_is_damaged() -> None:
+async def test_latest_is_not_committed_unasked_if_the_last_wal_of_the_node_is_damaged() -> None:
     async with database_with_backup() as (env, _):
         primary = env.primary
         await write_segments(primary, range(1, 2))
@@ -222,7 +222,10 @@ async def test_latest_is_incomplete_if_the_last_wal_of_the_node_is_damaged() -> 
             segment.seek(offset)
             segment.write(b"damaged" * 10)
         await primary.stop()
-        assert not (await primary.replica.restorer.commit(LATEST, env.store.record)).is_complete
+        with pytest.raises(HasysError, match=pattern("postgresql_restore.became_incomplete")):
+            await primary.replica.restorer.commit(LATEST, env.store.record)
+        assert await primary.replica.restorer.read_committed_target(env.store.record) is None
+        assert not (await primary.replica.restorer.prepare(LATEST, env.store.record)).is_complete
 
 
 async def test_an_unreachable_target_is_refused_while_the_database_keeps_running() -> None:
@@ -261,6 +264,31 @@ async def test_the_users_pgbackrest_options_apply_except_those_that_restore_less
         target = await insert(env, 1)
         await insert(env, 2)
         assert await restore(env.primary, target) == [0, 1]
+
+
+@pytest.mark.parametrize("unreadable", [1, 2])
+async def test_one_readable_repository_is_enough(unreadable: int) -> None:
+    async with create_environment(2) as env:
+        await env.settle()
+        await env.primary.query("insert into r values (0)")
+        paths = {number: env.directory / f"repo{number}" for number in (1, 2)}
+        for path in paths.values():
+            path.mkdir()
+            shutil.chown(path, "postgres", "postgres")
+        repository = Repository(env, f"repo1-path={paths[1]}\nrepo2-path={paths[2]}")
+        repository.enable()
+        await repository.wait_for_event(env.primary, "BackupCompleted")
+        await write_segments(env.primary, range(1, 3))
+        await repository.wait_until_archived()
+        paths[unreadable].chmod(0)
+        await insert(env, 3)
+        if unreadable == 1:  # It has the only backup, so the error must be about reading it.
+            await assert_refused(env.primary, LATEST, "postgresql_backup.pgbackrest_failed")
+            return
+        result = await env.primary.replica.restorer.prepare(LATEST, env.store.record)
+        assert result.is_complete
+        assert str(paths[2]) in result.repository_error
+        assert await restore(env.primary, LATEST) == [0, 1, 2, 3]
 
 
 async def test_the_recovery_passes_a_higher_max_connections() -> None:
