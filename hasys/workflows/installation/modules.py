@@ -382,16 +382,30 @@ async def execute_install(
     expiry = pb.UnfinishedCommand.GroupStarted if undo.has_managed_data else pb.UnfinishedCommand.GroupRunning
     async with track_command(cluster, group, plan.command, remedy, expiry=expiry, undo=saved) as tracked:
 
-        async def rule_out_undo() -> None:
+        async def move_to_volume(volume: module_volume_setup.PendingVolume, *, is_staged: bool) -> None:
+            """Make the copy final and create the group. In between, nothing could start the service."""
             nonlocal is_on_volume
             await tracked.update(remedy=repeat, undo="")
-            is_on_volume = True
+            was_on_volume, is_on_volume = is_on_volume, True
+            try:
+                await module_volume_setup.commit_data(cluster, volume, on_progress, is_staged=is_staged)
+            except HasysError:
+                if not was_on_volume and await module_volume_setup.is_unused(cluster, volume):
+                    await tracked.update(remedy=remedy, undo=saved)
+                    is_on_volume = False
+                raise
+            if tracked.superseded is not None:
+                raise tracked.superseded
+            await apply()
 
         try:
             await check_server_requirements(cluster, plan.nodes, steps, PREPARE_TIMEOUT_SECONDS)
-            if plan.volume is not None:
-                await module_volume_setup.copy_data(cluster, plan.volume, on_progress, rule_out_undo)
-            await apply()
+            if plan.volume is None:
+                await apply()
+            else:
+                is_staged = await module_volume_setup.stage_data(cluster, plan.volume, on_progress)
+                await validate_plan(cluster, plan, timeout)  # The cluster may have changed during a long copy.
+                await finish_despite_cancellation(move_to_volume(plan.volume, is_staged=is_staged))
             await wait()
         except (asyncio.CancelledError, HasysError, OSError) as error:
             if tracked.superseded is not None:

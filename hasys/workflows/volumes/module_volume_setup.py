@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -12,7 +13,7 @@ from hasys.api.schema.node_steps import volume_steps
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, Refused
 from hasys.model.progress import ProgressEstimator, describe_progress
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
@@ -112,15 +113,14 @@ async def _stage_in_parts(cluster: Client, volume: PendingVolume, on_progress: P
     return part["is_unused"]
 
 
-async def copy_data(
-    cluster: Client,
-    volume: PendingVolume,
-    on_progress: ProgressCallback = ignore_progress,
-    before_commit: Callable[[], Awaitable[None]] | None = None,
-) -> None:
-    """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`.
+async def _has_level(cluster: Client, level: int) -> bool:
+    return all(obj.cluster.status.level >= level for obj in (await cluster.list("Cluster")).objects)
 
-    Until ``before_commit`` is called, the service may resume in its directory, as another attempt updates the copy.
+
+async def stage_data(cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress) -> bool:
+    """Copy the data of the stopped service, and return whether a copy is staged. Raises :class:`Refused`.
+
+    Until :func:`commit_data`, the service may resume in its directory, because another attempt updates the copy.
     """
     first, plan = volume.nodes[0], volume.plan.to_json()
     on_progress(
@@ -132,18 +132,32 @@ async def copy_data(
             device=volume.plan.device,
         )
     )
-    clusters = (await cluster.list("Cluster")).objects
-    can_stage = all(obj.cluster.status.level >= cluster_level.STAGED_COPIES for obj in clusters)
-    if all(obj.cluster.status.level >= cluster_level.LARGE_DATA for obj in clusters):
-        is_filled = await _stage_in_parts(cluster, volume, on_progress)
-    else:
-        stage = volume_steps.stage(plan, volume.directory)
-        is_filled = can_stage and await call_step(cluster, first, stage, volume.description)
-    if before_commit is not None:
-        await before_commit()
-    if is_filled:
+    if await _has_level(cluster, cluster_level.LARGE_DATA):
+        return await _stage_in_parts(cluster, volume, on_progress)
+    can_stage, stage = (
+        await _has_level(cluster, cluster_level.STAGED_COPIES),
+        volume_steps.stage(plan, volume.directory),
+    )
+    return can_stage and await call_step(cluster, first, stage, volume.description)
+
+
+async def is_unused(cluster: Client, volume: PendingVolume) -> bool:
+    """Return whether it is certain, after a commit has failed, that another attempt would update the copy."""
+    step = volume_steps.stage_part(volume.plan.to_json(), volume.directory)
+    with suppress(HasysError):
+        if await _has_level(cluster, cluster_level.LARGE_DATA):
+            return (await call_step(cluster, volume.nodes[0], step, volume.description))["is_unused"]
+    return False
+
+
+async def commit_data(
+    cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress, *, is_staged: bool
+) -> None:
+    """Make the copy final. Members that cannot stage a copy make it now. Raises :class:`Refused`."""
+    first, plan, is_filled = volume.nodes[0], volume.plan.to_json(), is_staged
+    if is_staged:
         await call_step(cluster, first, volume_steps.commit(plan), volume.description)
-    elif not can_stage:
+    elif not await _has_level(cluster, cluster_level.STAGED_COPIES):
         is_filled = await call_step(cluster, first, volume_steps.fill(plan, volume.directory), volume.description)
     if not is_filled:
         on_progress(

@@ -11,11 +11,13 @@ from collections.abc import Iterator
 
 import pytest
 
+from hasys.api.client import Client
 from hasys.api.schema.node_steps import volume_steps
 from hasys.cli import cluster_connection
 from hasys.lab.shell import until
 from hasys.model.errors import Refused
 from hasys.workflows.node_calls import call_step
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes import module_volume_setup
 from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
@@ -45,6 +47,13 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
         yield env
 
 
+async def copy_data(
+    cluster: Client, volume: module_volume_setup.PendingVolume, on_progress: ProgressCallback = ignore_progress
+) -> None:
+    is_staged = await module_volume_setup.stage_data(cluster, volume, on_progress)
+    await module_volume_setup.commit_data(cluster, volume, on_progress, is_staged=is_staged)
+
+
 def copy_with_interruption(env: DrbdEnv, volume: module_volume_setup.PendingVolume) -> None:
     """Copy the data in short parts. The third is killed, and the user then repeats the command."""
     cluster, run_step = cluster_connection.connect(), env.run_step
@@ -61,11 +70,11 @@ def copy_with_interruption(env: DrbdEnv, volume: module_volume_setup.PendingVolu
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(env, "run_step", run_short_step)
         with pytest.raises(Refused):
-            asyncio.run(module_volume_setup.copy_data(cluster, volume))
+            asyncio.run(copy_data(cluster, volume))
         assert "/dev/drbd0 " in env.sh("n1", "cat /proc/mounts")
         volume = asyncio.run(module_volume_setup.plan_volume(cluster, "db", ANSWERS, NODES))
         asyncio.run(module_volume_setup.create_volume(cluster, volume))
-        asyncio.run(module_volume_setup.copy_data(cluster, volume, lines.append))
+        asyncio.run(copy_data(cluster, volume, lines.append))
     assert [part["resumed"] for part in parts] == [0, CHUNK_BYTES, 2 * CHUNK_BYTES]
     assert has_message(lines[-1], "progress.time_left")
 
@@ -85,7 +94,7 @@ def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: D
     assert env.run_driver("n1", "start")["state"] == "Running"
     assert env.sh("n1", DESCRIBE_DATA) == before
     with pytest.raises(Refused, match=pattern("volume_step.device_mounted", path="/srv/data")):
-        asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
+        asyncio.run(copy_data(cluster, new_volume))
     env.sh("n1", f"echo new >>{DATA_DIR}/db/rows && sync {DATA_DIR}/db/rows")
     env.guests["n1"].power_cut()
     until(

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, cast
 from unittest.mock import AsyncMock, Mock
 
@@ -15,11 +16,12 @@ from hasys.api.client import Client
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.node_steps.base import StepCall
-from hasys.model.cluster_level import MIGRATION_LEVEL, STAGED_COPIES
+from hasys.model.cluster_level import LARGE_DATA, MIGRATION_LEVEL, STAGED_COPIES
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.service_protection import Prerequisites, ServiceProfile
 from hasys.modules.builtin import builtin_modules, find_shared_part
 from hasys.modules.definition import Module, parse_module
+from hasys.node.volumes import data_import
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import modules
@@ -220,33 +222,87 @@ def test_failed_preparation_restores_each_server_as_it_was(servers: Servers) -> 
     assert servers.units == {"n1": {"enabled", "active"}, "n2": {"enabled"}}
 
 
-@pytest.mark.parametrize("error", [Refused("the disk is full"), asyncio.CancelledError()])
+class VolumeInstall:
+    """An installation on a new volume, whose node has the real copy in directories. ``fault`` precedes each step."""
+
+    def __init__(self, servers: Servers, monkeypatch: pytest.MonkeyPatch, directory: Path, level: int) -> None:
+        self.source, self.volume, self.remedies = directory / "source", directory / "volume", list[str]()
+        self.fault: Callable[[str], object] = lambda step: None
+        self._servers, self._send = servers, AsyncMock()
+        for path in (self.source, self.volume):
+            path.mkdir()
+        (self.source / "rows").write_text("first")
+        monkeypatch.setattr("hasys.workflows.tracking._send", self._send)
+        monkeypatch.setattr(module_volume_setup, "call_step", self._call_step)
+        monkeypatch.setattr("hasys.workflows.volumes.create.provision_replicas", AsyncMock())
+        servers.objects[Ref("Cluster", "", "shop")] = pb.Object(cluster={"status": {"level": level}})
+        volume = module_volume_setup.PendingVolume(Mock(device="/dev/drbd0"), ["n1", "n2"], "/dev/sdb", "/srv", "")
+        self._plan = replace(plan(servers), volume=volume)
+
+    async def _call_step(self, cluster: Client, node: str, call: StepCall[Any], reason: str) -> object:
+        self.remedies.append(self._send.call_args.args[1].remedy)  # A killed command would leave this one.
+        self.fault(name := call.step.declaration.__name__)
+        await asyncio.sleep(1)
+        if name == "commit":
+            data_import.commit_copy(self.volume)
+            return self.fault("unmount")
+        copy = {"fill": data_import.copy_if_volume_unused, "stage": data_import.stage_copy}
+        return copy.get(name, data_import.stage_part)(self.volume, str(self.source))
+
+    def run(self, *, failing: str = "", interrupted: str = "") -> None:
+        async def install() -> None:
+            task = asyncio.current_task()
+
+            def fault(step: str) -> None:
+                if step == failing:
+                    raise Refused("the disk is full")
+                if step == interrupted and task is not None:
+                    task.cancel()
+
+            self.fault = fault
+            await modules.execute_install(cast(Client, self._servers), self._plan, 60)
+
+        virtual_time.run(install())
+
+
 @pytest.mark.parametrize(
-    ("level", "failing_step", "is_given_back"),
-    [(STAGED_COPIES, 1, True), (STAGED_COPIES, 2, False), (STAGED_COPIES - 1, 1, False)],
+    ("level", "fault"),
+    [
+        (STAGED_COPIES, {"failing": "stage"}),
+        (STAGED_COPIES, {"interrupted": "stage"}),
+        (LARGE_DATA, {"interrupted": "stage_part"}),
+        (LARGE_DATA, {"failing": "commit"}),
+    ],
 )
-def test_service_is_given_back_unless_its_copy_on_a_volume_may_be_final(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch, error: BaseException, level: int, failing_step: int,
-    is_given_back: bool,
-) -> None:  # fmt: skip
-    send, remedies = AsyncMock(), []
+def test_service_is_given_back_until_its_copy_on_a_volume_is_final(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, level: int, fault: dict[str, str]
+) -> None:
+    install = VolumeInstall(servers, monkeypatch, tmp_path, level)
+    with pytest.raises(Refused if "failing" in fault else asyncio.CancelledError):
+        install.run(**fault)
+    assert servers.units["n1"] == {"enabled", "active"}
+    assert install.remedies[0] == "hasys unprotect db"
+    (install.source / "rows").write_text("written meanwhile")
+    install.run()
+    assert (install.volume / "rows").read_text() == "written meanwhile"
 
-    async def call_step(cluster: Client, node: str, call: StepCall[Any], reason: str) -> bool:
-        remedies.append(send.call_args.args[1].remedy)  # A killed command would leave this one.
-        if len(remedies) == failing_step:
-            raise error
-        return True
 
-    monkeypatch.setattr("hasys.workflows.tracking._send", send)
-    monkeypatch.setattr(module_volume_setup, "call_step", call_step)
-    monkeypatch.setattr("hasys.workflows.volumes.create.provision_replicas", AsyncMock())
-    servers.objects[Ref("Cluster", "", "shop")] = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=level)))
-    volume = module_volume_setup.PendingVolume(Mock(device="/dev/drbd0"), ["n1", "n2"], "/dev/sdb", "/srv", "")
-    planned = replace(plan(servers), volume=volume)
-    with pytest.raises(type(error)):
-        virtual_time.run(modules.execute_install(cast(Client, servers), planned, 60))
-    assert servers.units["n1"] == ({"enabled", "active"} if is_given_back else set())
-    assert remedies[-1].startswith("hasys unprotect db" if is_given_back else "hasys module install")
+@pytest.mark.parametrize(("level", "step"), [(LARGE_DATA, "commit"), (STAGED_COPIES - 1, "fill")])
+def test_installation_is_completed_once_its_copy_on_a_volume_may_be_final(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, level: int, step: str
+) -> None:
+    install = VolumeInstall(servers, monkeypatch, tmp_path, level)
+    install.run(interrupted=step)
+    assert (GROUP in servers.objects, (install.volume / "rows").read_text()) == (True, "first")
+    assert install.remedies[-1].startswith("hasys module install")
+
+
+def test_service_never_resumes_in_its_directory_beside_a_final_copy(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    with pytest.raises(Refused, match=pattern("module_install.continue_on_volume")):
+        VolumeInstall(servers, monkeypatch, tmp_path, LARGE_DATA).run(failing="unmount")
+    assert not servers.units["n1"]
 
 
 def fail_after_apply(
