@@ -123,6 +123,8 @@ class UnitProfile:
     """Whether it accepts clients as soon as ``systemctl start`` returns."""
     start_seconds: int = 90
     stop_seconds: int = 90
+    engine: str = field(default="", metadata=_LATER)
+    """The kind of database that it runs, such as ``postgresql``, or ""."""
 
     @property
     def main_listener(self) -> Listener | None:
@@ -162,6 +164,8 @@ class ServiceProfile:
     """All units of an application in start order. A lone service has none."""
     linked_units: tuple[str, ...] = ()
     """The units of other groups that belong with these."""
+    engine: str = field(default="", metadata=_LATER)
+    """As in :class:`UnitProfile`."""
 
     @property
     def units(self) -> tuple[str, ...]:

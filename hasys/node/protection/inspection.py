@@ -42,6 +42,7 @@ from hasys.node.protection.packages import PackageDatabase, open_package_databas
 from hasys.node.protection.path_selection import PathSelection, is_within, merge_selections
 from hasys.node.protection.prerequisites import fingerprint
 from hasys.node.protection.programs import show_unit
+from hasys.node.protection.service_links import find_engine
 from hasys.node.protection.service_paths import RunningService, examine_service
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
 from hasys.resources.postgresql.distribution_unit import list_server_units
@@ -259,6 +260,7 @@ def inspect_units(
         ),
         excluded=tuple(sorted(selection.excluded)),
         files=tuple(files),
+        engine=front.engine,
         sockets=front.sockets,
         unsupervised_program=front.unsupervised_program,
         is_enabled=systemd.control("is-enabled", "--", unit, check=False).exact_stdout.strip() != "disabled",
@@ -323,6 +325,7 @@ def _describe_unit(found: FoundUnit, service: RunningService) -> UnitProfile:
         listeners=service.listeners,
         local_endpoint=found.local_endpoint,
         check_command=find_check_command(names, found.local_endpoint),
+        engine=engine.name if (engine := find_engine(names)) else "",
         sockets=sockets,
         unsupervised_program=names[0] if status["MainPID"] == "0" and names else "",
         boot_units=find_boot_units(status),

@@ -21,6 +21,7 @@ from hasys.node.protection.path_selection import is_within
 class Engine:
     """Patterns for a kind of server whose clients need not name its socket or port."""
 
+    name: str
     programs: str
     drivers: str
     """The files that its clients load."""
@@ -29,15 +30,16 @@ class Engine:
 
 
 _ENGINES = (
-    Engine("mariadbd|mysqld", "mysql|mariadb", "(pdo_|py)?mysql[i2]?(_p?connect)?|mariadb"),
+    Engine("mariadb", "mariadbd|mysqld", "mysql|mariadb", "(pdo_|py)?mysql[i2]?(_p?connect)?|mariadb"),
     Engine(
+        "postgresql",
         "postgres|postmaster",
         r"libpq\b|pgsql|psycopg|asyncpg",
         "postgres(ql)?(_psycopg2)?|postgis|psycopg2?|(pdo_)?pgsql|pg(_p?connect)?",
     ),
-    Engine("(redis|valkey)-server", "redis", "redis|valkey"),
-    Engine("memcached", "memcache", "memcached?"),
-    Engine("mongod", "mongo", "mongodb"),
+    Engine("redis", "(redis|valkey)-server", "redis", "redis|valkey"),
+    Engine("memcached", "memcached", "memcache", "memcached?"),
+    Engine("mongodb", "mongod", "mongo", "mongodb"),
 )
 _MAILBOX_PORTS = frozenset((110, 143, 993, 995))
 _DATABASE_HOST = re.compile(r"(db|database|sql)[\W_]{0,3}(host|server)", re.IGNORECASE)
@@ -45,6 +47,10 @@ _HOST_SETTING = re.compile(r"\b(host|hostname|server)\b['\"\]]*\s*[=:,]", re.IGN
 _TLS_SETTING = re.compile(r"tls|ssl|cert|\.pem\b", re.IGNORECASE)
 _PATH = re.compile(r"/[\w./@+-]+")
 _PORT_SETTING = re.compile(r"port\W{1,8}(\d{1,5})\b", re.IGNORECASE)
+
+
+def find_engine(programs: Collection[str]) -> Engine | None:
+    return next((item for item in _ENGINES if any(re.fullmatch(item.programs, name) for name in programs)), None)
 
 
 @dataclass(frozen=True)
@@ -77,9 +83,7 @@ class Service:
 
     @cached_property
     def engine(self) -> Engine | None:
-        return next(
-            (item for item in _ENGINES if any(re.fullmatch(item.programs, name) for name in self.programs)), None
-        )
+        return find_engine(self.programs)
 
     @property
     def has_mailboxes(self) -> bool:

@@ -11,7 +11,7 @@ import yaml
 
 from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
-from hasys.workflows.protection.unit_checks import choose_check
+from hasys.workflows.protection.unit_checks import ask_database, choose_check
 
 DEFAULT_TIMEOUT_SECONDS = 90
 """The default start and stop timeout of a SystemdUnit."""
@@ -229,7 +229,7 @@ def _routing_table(addresses: GroupAddresses) -> str:
 def _health_check(profile: ServiceProfile) -> dict[str, Any]:
     listener = profile.main_listener
     if listener is not None and listener.protocol == "tcp":
-        return {"tcp": {"port": listener.port}, "atVirtualIP": True}
+        return (ask_database(profile.engine, listener.port) or {"tcp": {"port": listener.port}}) | {"atVirtualIP": True}
     return {"process": {"names": [profile.unsupervised_program]}} if profile.unsupervised_program else {}
 
 
