@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import tempfile
 from contextlib import suppress
@@ -33,7 +34,7 @@ from hasys.manager.protection.settings import load_protection
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.backup_setup import Envelope
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.model.manager_protection import MANAGER_UNIT, format_endpoint
 from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.installation.manager_systemd_units import NOTIFIER_SERVICE
@@ -74,6 +75,7 @@ class AlertSetup:
             alert_contact.send_test(contact)
             print_message(msg("alert_setup.test_sent", "sent a test message from {node}", node=self._local.name))
         self._ensure_manager(authority)
+        self._inherit_contacts(is_required=contact is None)
         if contact is not None:
             contact.page = self._url
         response = self._call(pb.AlertSetupRequest(contact=contact))
@@ -125,6 +127,37 @@ class AlertSetup:
             self._revoke_notifier(node)
         self._warn_without_notifier()
 
+    def _inherit_contacts(self, *, is_required: bool) -> None:
+        """Give a manager without contacts those of a lost one, before the notifiers with the last copy are replaced."""
+        state = self._call(pb.AlertSetupRequest())
+        enrolled = () if state.contacts else _list_managers()
+        servers = run_with_client(reachable_servers)
+        former = [node for node in servers if notifier_name(node) in enrolled and node not in state.notifiers]
+        for node in sorted(former, key=lambda node: node != self._local.name):
+            try:
+                settings = _fetch_settings(node)
+                if not self._call(pb.AlertSetupRequest(inherited=settings, url=self._url)).contacts:
+                    continue
+            except (CallError, Unavailable) as error:
+                problem = msg(
+                    "alert_setup.inheritance_failed",
+                    "cannot take over the contacts of the notifier on {node}: {error}; correct that, or name new "
+                    "contacts with --mail and --smtp",
+                    node=node,
+                    error=error,
+                )
+                if is_required:
+                    raise Refused(problem) from None
+                warn(problem)
+                continue
+            print_message(
+                msg("alert_setup.inherited", "took over the contacts and rules of the notifier on {node}", node=node)
+            )
+            if node == self._local.name:  # It would send every alert a second time.
+                _call_node(node, notifier_steps.remove())
+                run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", notifier_name(self._local.name))))
+            return
+
     def _revoke_notifier(self, node: str) -> None:
         with suppress(NotFound):
             run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", notifier_name(node))))
@@ -133,17 +166,13 @@ class AlertSetup:
 
     def _check_no_other_manager(self) -> None:
         """Refuse to install a second manager, which would take the notifiers away from the first."""
-        enrolled = {
-            obj.manager.metadata.name for obj in run_with_client(lambda cluster: cluster.list("Manager")).objects
-        }
-        enrolled -= set(find_enrollments(self._data_dir.clusters_dir).values())
+        enrolled = _list_managers() - set(find_enrollments(self._data_dir.clusters_dir).values())
         if others := sorted(name for name in enrolled if not name.startswith(NOTIFIER_PREFIX)):
             raise Refused(
                 msg(
                     "alert_setup.other_manager",
                     "this cluster already has the web manager {name}; run this command on its server, or if that is "
-                    "gone, first run 'hasys manager revoke {name}'. Its contacts are then lost, so add --mail and "
-                    "--smtp to this command",
+                    "gone, first run 'hasys manager revoke {name}'",
                     name=others[0],
                 )
             )
@@ -251,6 +280,18 @@ class AlertSetup:
         if response is None:
             raise Refused(msg("alert_setup.no_manager", "run this command on the server that has the web manager"))
         return response
+
+
+def _list_managers() -> set[str]:
+    return {obj.manager.metadata.name for obj in run_with_client(lambda cluster: cluster.list("Manager")).objects}
+
+
+def _fetch_settings(node: str) -> pb.NotifierSettings:
+    """Return the contacts and rules of a node's notifier, which are empty if it has none."""
+    key = os.urandom(envelopes.KEY_BYTES)
+    sealed = _call_node(node, notifier_steps.export(envelopes.public_key(key)))
+    content = envelopes.unseal(key, sealed)[notifier_steps.SETTINGS_ENTRY] if sealed else ""
+    return pb.NotifierSettings.FromString(bytes.fromhex(content))
 
 
 def _warn_about_former_notifier() -> None:

@@ -33,6 +33,7 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable
+from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.terms import standard_term
 from hasys.node import paths as node_paths
 from hasys.node.creation.init_validation import check_dns_label, parse_member
@@ -46,6 +47,7 @@ from hasys.node.membership.peer_replacement import has_third_voter
 from hasys.util import grpc_event_loop
 from hasys.util.files import lock_directory
 from hasys.util.role_lock import RoleLock
+from hasys.util.systemd import UNIT_DIR
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manager_enrollment import NOTIFIER_PREFIX, notifier_name
@@ -53,6 +55,7 @@ from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_n
 from hasys.workflows.membership.members import add_member, check_no_group_stranded, remove_from_groups
 from hasys.workflows.membership.policy_changes import describe_policy, wait_for_policy_change
 from hasys.workflows.membership.replacement import include_node, replace_member
+from hasys.workflows.protection.manager_protection import find_manager_group
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option(
@@ -323,13 +326,31 @@ def _advise_on_alerts(old: str, new: str) -> None:
     with suppress(HasysError):  # The replacement itself has succeeded.
         managers = cluster_connection.run_with_client(lambda cluster: cluster.list("Manager")).objects
         names = [obj.manager.metadata.name for obj in managers]
-        if any(name.startswith(NOTIFIER_PREFIX) for name in names):
-            echo(
-                msg(
-                    "alert_setup.after_replacement", "{node} sends no alerts yet; run 'hasys manager alerts'", node=new
-                ),
-                err=True,
+        web_managers = [name for name in names if not name.startswith(NOTIFIER_PREFIX)]
+        has_notifiers, is_manager_here = len(web_managers) < len(names), (UNIT_DIR / MANAGER_UNIT).exists()
+        if has_notifiers and (is_manager_here or not web_managers):
+            advice = msg(
+                "alert_setup.after_replacement", "{node} sends no alerts yet; run 'hasys manager alerts'", node=new
             )
+            echo(advice, err=True)
+        elif not is_manager_here and not cluster_connection.run_with_client(find_manager_group):
+            for name in web_managers:
+                advice = msg(
+                    "alert_setup.manager_may_be_lost",
+                    "if the web manager {name} ran on the previous {node}, restore the alerts: run 'hasys manager "
+                    "revoke {name}' and then 'hasys manager alerts'",
+                    name=name,
+                    node=old,
+                )
+                echo(advice, err=True)
+            if has_notifiers:
+                advice = msg(
+                    "alert_setup.manager_elsewhere",
+                    "if the web manager still runs, run 'hasys manager alerts' on its server, so that {node} sends "
+                    "alerts too",
+                    node=new,
+                )
+                echo(advice, err=True)
         if old != new and notifier_name(old) in names:
             advice = msg(
                 "alert_setup.revoke_replaced",

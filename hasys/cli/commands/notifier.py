@@ -200,6 +200,19 @@ def test(data: Path) -> None:
         )
 
 
+@notifier.command(hidden=True)
+@click.argument("key")
+def export(key: str) -> None:
+    """Print the contacts and rules in an envelope for KEY. 'hasys manager alerts' invokes this command."""
+    with requires_extra("manager"):
+        from hasys.manager.notifier.process import read_settings
+    from hasys.api.schema.node_steps.notifier_steps import SETTINGS_ENTRY
+    from hasys.util import envelopes
+
+    settings = asyncio.run(read_settings(_switch_user_to_directory_owner(NOTIFIER_DIR)))
+    click.echo(envelopes.seal(key, {SETTINGS_ENTRY: settings.SerializeToString().hex()}))
+
+
 def _switch_user_to_directory_owner(directory: Path) -> Path:
     """Switch to the user who owns a service's directory, and return a path to the directory that this user can use.
 

@@ -114,17 +114,30 @@ async def open_state(directory: Path) -> AsyncIterator[NotificationState]:
         database.close()
 
 
-async def send_test_messages(directory: Path) -> dict[str, tuple[bool, str]]:
-    """Send a test message to every contact. Return, by contact name, whether it was sent and the server's response."""
-    name = read_invitation(directory).name
+@asynccontextmanager
+async def _open_copy(directory: Path) -> AsyncIterator[NotificationState]:
+    """Open a copy of the state of a notifier that may be running."""
     with tempfile.TemporaryDirectory() as scratch:
         # SQLite opens files by their absolute path, which the service's user cannot follow outside of its unit.
         for file in ("manager.db", "manager.db-wal", "notifications.key"):
             with suppress(FileNotFoundError):
                 shutil.copyfile(directory / file, Path(scratch) / file)
         async with open_state(Path(scratch)) as store:
-            dispatcher = Dispatcher(store, (), sender=name)
-            return {contact.name: await dispatcher.send_test(contact) for contact in list(store.contacts.values())}
+            yield store
+
+
+async def send_test_messages(directory: Path) -> dict[str, tuple[bool, str]]:
+    """Send a test message to every contact. Return, by contact name, whether it was sent and the server's response."""
+    name = read_invitation(directory).name
+    async with _open_copy(directory) as store:
+        dispatcher = Dispatcher(store, (), sender=name)
+        return {contact.name: await dispatcher.send_test(contact) for contact in list(store.contacts.values())}
+
+
+async def read_settings(directory: Path) -> pb.NotifierSettings:
+    """Return the contacts, with their secrets, and the rules."""
+    async with _open_copy(directory) as store:
+        return pb.NotifierSettings(contacts=store.contacts.values(), rules=store.rules.values())
 
 
 class FallbackNotifier:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.data_directory import DataDirectory
+from hasys.manager.notifications.contacts import check_contact
+from hasys.manager.notifications.rules import check_rule
+from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier.protocol import PEER_PORT, derive_setup_key, seal, unseal
 from hasys.manager.notifier.registry import NotifierRegistry
@@ -51,6 +55,8 @@ class Setup:
         root = Requester(requester.address, user=_COMMAND_USER)
         if request.HasField("contact"):
             await self._put_mail_contact(request.contact, root)
+        elif request.HasField("inherited"):
+            await self._inherit(request.inherited, cluster, request.url, root)
         elif request.invite:
             invitation = await asyncio.to_thread(self._registry.invite, request.invite, cluster, request.url, PEER_PORT)
             response.token = invitation.token()
@@ -70,6 +76,36 @@ class Setup:
         notifiers = await asyncio.to_thread(self._registry.statuses)
         response.notifiers.extend(notifier.name for notifier in notifiers if notifier.cluster == cluster)
         return pb.Sealed(content=seal(key, response))
+
+    async def _inherit(self, settings: pb.NotifierSettings, cluster: str, url: str, root: Requester) -> None:
+        """Add the contacts whose names are free, with their rules. Nothing is added unless all of them are valid."""
+        names = {contact.name for contact in self._store.contacts.values()}
+        contacts = [
+            item for item in settings.contacts if item.name not in names and item.id not in self._store.contacts
+        ]
+        for contact in contacts:
+            contact.page = contact.page and url
+            await run_in_thread(partial(check_contact, contact))
+        for rule in settings.rules:
+            check_rule(rule)
+        shared = [contact for contact in contacts if contact.mail.shared]
+        if shared and self._store.mail_server is None:
+            server = pb.MailServer(mail=shared[0].mail, authority=shared[0].authority)
+            await self._notifications.put_mail_server(server, root)
+        else:
+            for contact in shared:  # It keeps its own server.
+                contact.mail.shared = False
+        for contact in contacts:
+            self._store.put_contact(contact)
+        for rule in settings.rules:
+            rule.contacts[:] = [contact.id for contact in contacts if contact.id in rule.contacts]
+            rule.clusters[:] = [cluster] if rule.clusters else []
+            if rule.contacts and rule.id not in self._store.rules:
+                self._store.put_rule(rule)
+        await self._store.flush()
+        for contact in contacts:
+            action = msg("audit.contact_added", "added contact {contact}", contact=contact.name)
+            await self._accounts.audit(root.name, action, root.address)
 
     async def _put_mail_contact(self, new: pb.Contact, root: Requester) -> None:
         """Add or update a contact. Its server becomes the shared one, unless that would affect other contacts."""

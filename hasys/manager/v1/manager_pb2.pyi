@@ -4528,6 +4528,7 @@ class AlertSetupRequest(_message.Message):
     INVITE_FIELD_NUMBER: _builtins.int
     REVOKE_FIELD_NUMBER: _builtins.int
     TEST_FIELD_NUMBER: _builtins.int
+    INHERITED_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """The cluster ID."""
     url: _builtins.str
@@ -4542,6 +4543,10 @@ class AlertSetupRequest(_message.Message):
     def contact(self) -> Global___Contact:
         """Add this email contact, or update the one that has its name."""
 
+    @_builtins.property
+    def inherited(self) -> Global___NotifierSettings:
+        """Add the contacts and rules that a notifier of a lost manager has kept."""
+
     def __init__(
         self,
         *,
@@ -4551,12 +4556,13 @@ class AlertSetupRequest(_message.Message):
         invite: _builtins.str = ...,
         revoke: _builtins.str = ...,
         test: _builtins.bool = ...,
+        inherited: Global___NotifierSettings | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step", "test", b"test"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["contact", b"contact", "inherited", b"inherited", "invite", b"invite", "revoke", b"revoke", "step", b"step", "test", b"test"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "contact", b"contact", "invite", b"invite", "revoke", b"revoke", "step", b"step", "test", b"test", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "contact", b"contact", "inherited", b"inherited", "invite", b"invite", "revoke", b"revoke", "step", b"step", "test", b"test", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["contact", "invite", "revoke", "test"]  # noqa: Y015
+    _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["contact", "invite", "revoke", "test", "inherited"]  # noqa: Y015
     _WhichOneofArgType_step: _TypeAlias = _typing.Literal["step", b"step"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_step) -> _WhichOneofReturnType_step | None: ...
 

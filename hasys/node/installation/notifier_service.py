@@ -29,7 +29,7 @@ from hasys.workflows.progress import ignore_progress
 
 _PRIVATE_DIR = Path("/var/lib/private", NOTIFIER_DIR.name)
 """Where systemd keeps the data of a dynamic user. ``NOTIFIER_DIR`` is then a link to it."""
-_TEST_TIMEOUT_SECONDS = 540.0
+_TEST_TIMEOUT_SECONDS, _EXPORT_TIMEOUT_SECONDS = 540.0, 50.0
 
 
 def get_handlers(config: NodeConfig) -> Handlers:
@@ -38,6 +38,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             notifier_steps.prepare.handled_by(lambda url: _prepare(config, url)),
             notifier_steps.install.handled_by(lambda envelope: _install(config, envelope)),
             notifier_steps.send_tests.handled_by(_send_tests),
+            notifier_steps.export.handled_by(lambda key: _export(config, key)),
             notifier_steps.remove.handled_by(lambda: remove_notifier(config)),
         )
     )
@@ -93,6 +94,14 @@ def _send_tests() -> None:
     if result.status:
         output = (result.stdout or result.stderr).strip()[-1500:]
         raise Refused(msg("alert_setup.node_test_failed", "a test message was not delivered:") + f"\n{output}")
+
+
+def _export(config: NodeConfig, key: str) -> str:
+    if not NOTIFIER_DIR.exists() or _serves_other_cluster(config):
+        return ""
+    # That command gives up root before it reads the notifier's files.
+    argv = [sys.executable, "-P", "-m", "hasys", "manager", "notifier", "export", "--", key]
+    return commands.run(argv, timeout=_EXPORT_TIMEOUT_SECONDS).stdout.strip()
 
 
 def remove_notifier(config: NodeConfig) -> None:

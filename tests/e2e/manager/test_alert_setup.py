@@ -7,12 +7,15 @@ import re
 import shlex
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from aiosmtpd.smtp import SMTP
 
 from hasys.lab import booted
+from hasys.lab.cluster import hasys_command
 from hasys.lab.shell import in_netns, until
+from tests.support.lab import joining
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster, Lab
@@ -104,3 +107,63 @@ def test_one_command_reports_the_death_of_the_managers_server() -> None:
         assert alert is not None
         print(alert["Subject"], alert.get_content())
         assert has_message(alert.get_content(), "notification.sent_by_notifier", node="n2")
+
+
+@pytest.mark.deep
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("server", ["n2", "n3"])
+def test_advice_after_the_replacement_of_the_managers_server_restores_the_alerts(server: str) -> None:
+    """The new manager is on the server of the notifier, or on the new server."""
+    with lab_or_skip() as lab:
+        cluster, mailbox = Cluster(lab, profile="wan"), _start_mail_server(lab)
+        lab.record.data.chmod(0o711)
+        with skip_without_systemd():
+            booted.start(cluster, whole=True)
+        new = booted.bare(lab, "n3", 4, whole=True)
+
+        def shell(node: str, command: str) -> str:
+            return " ".join(lab.machines[node].run("sh", "-c", f"({command}) 2>&1", timeout=300).split())
+
+        def hasys(arguments: str) -> str:
+            return shlex.join(cluster.command(*arguments.split()))
+
+        for node in ("n1", "n2", "n3"):
+            shell(node, "install -d -m 700 /var/lib/private")
+            booted.disk_at(lab.machines[node], "/var/lib/private")
+        cluster.wait_ready(120)
+        contact = f"--mail kim@example.com --smtp {lab.client.address()} --smtp-security none"
+        shell("n1", hasys(f"manager alerts --yes {contact}"))
+        lab.power_off("n1")
+
+        with ThreadPoolExecutor() as pool:
+            replace = hasys(f"node replace n1 n3 --address {new.address()},{new.address(1)} --timeout 200s")
+            replacement = pool.submit(shell, "n2", f"{replace} >/run/replace.log")
+            (token,) = until(
+                lambda: re.findall(r"hasys (?:node )?join (\S{20,})", shell("n2", "cat /run/replace.log; true")),
+                120,
+                "the token",
+                every=0.5,
+            )
+            joining.hasys(new, "node", "join", token)
+            advice = replacement.result()
+        assert has_message(advice, "alert_setup.manager_may_be_lost", name="manager", node="n1")
+        revoke, alerts = re.findall(r"'hasys (manager [^']+)'", advice)[:2]
+        shell("n2", hasys(revoke))
+        if server == "n2":
+            output = shell("n2", hasys(f"{alerts} --yes"))
+        else:
+            output = shell("n3", "env -u HASYS_CONTEXT " + shlex.join([*hasys_command(), *alerts.split(), "--yes"]))
+        assert has_message(output, "alert_setup.inherited", node="n2")
+        assert has_message(output, "alert_setup.done", names="kim@example.com")
+        shell(server, "! systemctl cat hasys-notifier")
+
+        seen, other = len(mailbox.mails), "n3" if server == "n2" else "n2"
+        lab.power_off(server)
+        until(
+            lambda: any(
+                has_message(mail.get_content(), "notification.sent_by_notifier", node=other)
+                for mail in mailbox.mails[seen:]
+            ),
+            120,
+            "an alert about the new manager's server",
+        )

@@ -47,3 +47,31 @@ async def test_repetition_updates_the_contact_and_never_redirects_others(manager
     contacts = manager.dispatcher.store.alerted_contacts("shop")
     assert [(item.name, item.mail.server) for item in contacts] == [("kim", "c.example"), ("lee", "b.example")]
     assert len(manager.dispatcher.store.rules) == 2
+
+
+async def _inherit(app: Any, key: str, *contacts: pb.Contact) -> int:
+    rule = pb.Rule(id="rule", contacts=["1", "2", "disabled"], clusters=["former-id"], grade="Warning")
+    settings = pb.NotifierSettings(contacts=contacts, rules=[rule])
+    request = pb.AlertSetupRequest(cluster="shop", url="https://new.example", inherited=settings)
+    content = base64.b64encode(Fernet(key).encrypt(request.SerializeToString())).decode()
+    return (await Browser(app).call(f"{PACKAGE}.Setup/Alerts", content=content))[0]
+
+
+async def test_contacts_of_a_lost_manager_are_inherited_once_and_only_together(
+    manager: Manager, app: Any, key: str
+) -> None:
+    mail = pb.Mail(
+        server="a.example", security="tls", user="kim", password={"value": "secret"}, sender="kim@example.com",
+        recipients=["kim@example.com"], shared=True,
+    )  # fmt: skip
+    kim = pb.Contact(id="1", name="kim", language="ko", mail=mail, page="https://old.example")
+    hook = pb.Contact(id="2", name="hook", language="en", webhook={"url": {"value": "https://hook.example/key"}})
+    store = manager.dispatcher.store
+    assert await _inherit(app, key, kim, pb.Contact(id="2", name="invalid")) != 200
+    assert not store.contacts
+    assert [await _inherit(app, key, kim, hook) for _ in range(2)] == [200, 200]
+    first, second = store.alerted_contacts("shop")
+    assert (first.mail, first.page) == (mail, "https://new.example")
+    assert second.webhook.url.value == "https://hook.example/key"
+    assert [list(rule.contacts) for rule in store.rules.values()] == [["1", "2"]]
+    assert await _add_contact(app, key, "lee") == 200, "the shared mail server is inherited too"

@@ -7,6 +7,8 @@ from hasys.model.backup_setup import Envelope
 
 TOKEN_ENTRY = "token"  # noqa: S105
 """The name of the notifier's token in the envelope. The other entries are the files of its client settings."""
+SETTINGS_ENTRY = "settings"
+"""The name of a serialized ``NotifierSettings``, in hexadecimal, in the reply of :func:`export`."""
 
 
 @step("node service notifier-prepare")
@@ -22,6 +24,11 @@ def install(envelope: Envelope) -> None:
 @step("node service notifier-test", timeout=600)
 def send_tests() -> None:
     """Send a test message to every contact."""
+
+
+@step("node service notifier-export")
+def export(key: str) -> str:
+    """Return the notifier's contacts and rules, sealed for the public ``key``, or "" if the node has no notifier."""
 
 
 @step("node service notifier-remove")
