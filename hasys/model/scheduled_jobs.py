@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 
 from hasys.model.advised_commands import shell_word
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import iter_coded_messages, msg
 
 CONFIG_DIR = "/etc/hasys-jobs"
 """Unlike the directories of a node, these two are open to every user, because any user may have a job."""
@@ -40,9 +40,19 @@ JOB_KEY, UNPROTECTED_KEY = "job:", "unprotected-job:"
 MAX_REPORTED_RUNS = 16
 DEFAULT_WAIT_SECONDS = 600.0
 """The time for which a command lets running jobs delay a planned move."""
+ENDLESS_INTERVALS, ENDLESS_SECONDS = 3, 86_400.0
+"""A job counts as endless once it has run without a break for this many of its intervals, or else for this time."""
 
 _TIMER = re.compile(r"\w[\w:.@\\-]*\.timer", re.ASCII)
 _FILE_NAME = re.compile(r"\w[\w.@+-]*")
+_INTERVALS = (  # Each pattern matches a schedule, and captures a multiple of its seconds.
+    (re.compile(r"\*(?:/(\d+))? \* \* \* \*|minutely"), 60),
+    (re.compile(r"(?:\*-\*-\* )?\*:(?:\*|\d+/(\d+))(?::\d+)?"), 60),
+    (re.compile(r"\S+ \* \* \* \*|@?hourly|(?:\*-\*-\* )?\*:\S+"), 3600),
+    (re.compile(r"(?:.* )?OnUnit(?:A|Ina)ctiveSec=(\d+)m(?:in)?(?: On.*)?"), 60),
+    (re.compile(r"(?:.* )?OnUnit(?:A|Ina)ctiveSec=(\d+)h(?: On.*)?"), 3600),
+    (re.compile(r"(?:.* )?OnUnit(?:A|Ina)ctiveSec=\d\d?s?(?: On.*)?"), 60),
+)
 _LINE_ID = re.compile(r":[0-9a-f]{6}\Z")
 
 
@@ -151,6 +161,24 @@ def rotation_timer(group: str) -> str:
 def slice_name(group: str) -> str:
     """Return the slice of the timers' services. A dash would nest it in the slice of another group."""
     return f"system-hasys_jobs_{group.replace('-', '_')}.slice"
+
+
+def seconds_until_endless(schedule: str) -> float:
+    """Return the time without a break after which a job with this schedule is not expected to end."""
+    for pattern, seconds in _INTERVALS:
+        if match := pattern.fullmatch(schedule):
+            factor = int(next(filter(None, match.groups()), "1"))
+            return min(ENDLESS_INTERVALS * max(factor, 1) * seconds, ENDLESS_SECONDS)
+    return ENDLESS_SECONDS
+
+
+def describe_endless_runs() -> str:
+    """Return the part of a resource's message by whose code the leader knows that a wait would be in vain."""
+    return msg("jobs.endless", "the running jobs do not seem to end, so a switchover does not wait for them")
+
+
+def has_only_endless_runs(message: str) -> bool:
+    return any(item.code == "jobs.endless" for item in iter_coded_messages(message))
 
 
 def describe_interruption(group: str, job: str) -> str:

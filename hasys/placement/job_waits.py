@@ -9,6 +9,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
+from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS, has_only_endless_runs
 from hasys.model.timing import format_seconds
 from hasys.placement import group_rules, pre_switchover_sync, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
@@ -19,7 +20,7 @@ def wait(builder: DecisionBuilder, op: Operation, node: str, groups: Iterable[Gr
     record = op.record
     if not op.job_wait or (record.job_wait_node and not record.job_wait_until) or _is_withdrawn(builder, op):
         return bool(record.job_wait_until)
-    jobs = [job for group in groups if _is_serving(builder, group) for job in group.running_jobs]
+    jobs = [job for group in groups if _is_serving(builder, group) for job in _list_awaited(group, op)]
     until = record.job_wait_until or math.ceil(builder.view.wall_time) + op.job_wait
     if not jobs or scheduled_operations.check_wall_deadline_or_schedule(builder, until):
         builder.set_operation_record(op, replace(record, message="", job_wait_until=0))
@@ -40,6 +41,15 @@ def wait_for_switchover(builder: DecisionBuilder, op: Operation, group: Group) -
     affected = (builder.groups.get(name) for name in group_rules.affected_groups(group.name, builder.view))
     followers = (other for other in affected if other and other.assignment.node == group.assignment.node)
     return wait(builder, op, group.assignment.node, (group, *followers) if _is_serving(builder, group) else ())
+
+
+def _list_awaited(group: Group, op: Operation) -> list[str]:
+    """Return the jobs that delay a move. Only an operator who asks for a longer wait expects an endless job to end."""
+    resources = (item for item in group.resources if group.is_resource_report_current(item))
+    awaited = (
+        item for item in resources if op.job_wait > DEFAULT_WAIT_SECONDS or not has_only_endless_runs(item.message)
+    )
+    return [job for item in awaited for job in item.running_jobs]
 
 
 def _is_serving(builder: DecisionBuilder, group: Group) -> bool:

@@ -76,7 +76,7 @@ class ScheduledJobsDriver(Driver):
         self._started: set[str] = set()
         """The timers that were started. One that the administrator stops afterwards stays stopped."""
         self._activity = runs.Activity()
-        self._running: tuple[str, ...] = ()
+        self._runs = runs.Runs()
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         cgroup = self._paths.cgroup
@@ -93,7 +93,7 @@ class ScheduledJobsDriver(Driver):
         if isinstance(previous, ScheduledJobsDriver):
             self._gate.take_over(previous._gate)
             self._reported_epoch = previous._reported_epoch
-            self._activity, self._running = previous._activity, previous._running
+            self._activity, self._runs = previous._activity, previous._runs
 
     async def run(self) -> None:
         self._report()
@@ -124,18 +124,18 @@ class ScheduledJobsDriver(Driver):
             activity = runs.read_activity(self._group)
             if activity is not None and activity != self._activity:
                 find = partial(runs.name_runs, Machine(), self._group, activity)
-                running = await to_thread.run_sync(find, abandon_on_cancel=True)
-                self._activity, self._running = activity, running[: names.MAX_REPORTED_RUNS]
+                schedules = await to_thread.run_sync(find, abandon_on_cancel=True)
+                self._activity, self._runs = activity, self._runs.followed_by(schedules, anyio.current_time())
         except Exception:  # A file of any content must neither fail the resource nor keep it from stopping.
             log.exception("%s: cannot list the running jobs", self._group)
-            self._activity, self._running = activity or self._activity, ()
+            self._activity, self._runs = activity or self._activity, runs.Runs()
 
     def _report_interruptions(self) -> None:
-        for job in self._running:
+        for job in self._runs.names:
             self.context.record_event("JobInterrupted", names.describe_interruption(self._group, job))
         pids = set(self._paths.cgroup.pids()) - {self._paths.load_record().get("pid")}
         programs = sorted({info.name for pid in pids if (info := procfs.stat(pid))})
-        if programs and not self._running:  # Such as a daemon that a job has started
+        if programs and not self._runs.names:  # Such as a daemon that a job has started
             self.context.record_event("JobInterrupted", ", ".join(programs[:MAX_NAMED_PROGRAMS]))
 
     async def stop(self, *, force: bool) -> None:
@@ -143,19 +143,18 @@ class ScheduledJobsDriver(Driver):
             with anyio.move_on_after(GRACE_SECONDS):  # A disk that hangs must not delay the move.
                 await self._update_runs()
         self._report_interruptions()
-        self._activity, self._running = runs.Activity(), ()
+        self._activity, self._runs = runs.Activity(), runs.Runs()
         await close_gate(self._systemctl, self._group)
         if not force:
             await signal_and_wait_for_exit(self._paths.cgroup, signal.SIGTERM, GRACE_SECONDS)
         await self._gate.stop(force=True)
 
     def _report(self, *problems: str) -> None:
-        sources = ", ".join(list_sources(self._resource))
-        running = (
-            msg("jobs.running_now", "running now: {names}", names=", ".join(self._running)) if self._running else ""
-        )
-        message = join_texts("; ", filter(None, (*problems, running, sources)))
-        self.set_state(State.RUNNING, message, degraded=False, running_jobs=self._running)
+        sources, active = ", ".join(list_sources(self._resource)), self._runs.names
+        running = msg("jobs.running_now", "running now: {names}", names=", ".join(active)) if active else ""
+        endless = names.describe_endless_runs() if self._runs.are_endless(anyio.current_time()) else ""
+        message = join_texts("; ", filter(None, (endless, *problems, running, sources)))  # Its end may be cut off.
+        self.set_state(State.RUNNING, message, degraded=False, running_jobs=active)
 
     async def _open_gate(self) -> None:
         await self.stop(force=True)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+import math
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.comparison.job_inventory import LocalJob, list_jobs
@@ -54,9 +55,28 @@ def list_group_jobs(machine: Machine, group: str) -> list[LocalJob]:
     return [job for job in list_jobs(machine) if job.group == group]
 
 
-def name_runs(machine: Machine, group: str, activity: Activity) -> tuple[str, ...]:
-    """Return the names of the jobs that are active. This blocks, because it reads their definitions."""
-    return tuple(dict.fromkeys(_find_runs(machine, group, activity))) if activity != Activity() else ()
+def name_runs(machine: Machine, group: str, activity: Activity) -> dict[str, str]:
+    """Return the schedule of each job that is active, by its name. This blocks, because it reads their definitions."""
+    return {job.name: job.schedule for job in _find_runs(machine, group, activity)} if activity != Activity() else {}
+
+
+@dataclass(frozen=True, slots=True)
+class Runs:
+    """The jobs that are active, each with the monotonic time from which it counts as endless."""
+
+    endless_at: Mapping[str, float] = field(default_factory=dict)
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(self.endless_at)[: names.MAX_REPORTED_RUNS]
+
+    def followed_by(self, schedules: Mapping[str, str], now: float) -> Runs:
+        """Return the state in which the jobs of ``schedules`` are active. Runs that overlap count as one."""
+        started = {name: now + names.seconds_until_endless(schedule) for name, schedule in schedules.items()}
+        return Runs({name: self.endless_at.get(name, time) for name, time in started.items()})
+
+    def are_endless(self, now: float) -> bool:
+        return now >= max(self.endless_at.values(), default=math.inf)
 
 
 def unit_of(job: LocalJob) -> str:
@@ -68,7 +88,7 @@ def unit_of(job: LocalJob) -> str:
     return f"{names.GENERATED_PREFIX}{job.group}-{hashlib.sha256(job.name.encode()).hexdigest()[:6]}.service"
 
 
-def _find_runs(machine: Machine, group: str, activity: Activity) -> Iterator[str]:
+def _find_runs(machine: Machine, group: str, activity: Activity) -> Iterator[LocalJob]:
     commands = {(machine.user_name(uid), _normalize(text.partition(";")[2])) for uid, text in activity.commands}
     jobs = list_group_jobs(machine, group)
     has_script = any(job.file in activity.scripts for job in jobs)
@@ -81,7 +101,7 @@ def _find_runs(machine: Machine, group: str, activity: Activity) -> Iterator[str
                 os.path.dirname(s) == os.path.dirname(job.file) and s <= job.file for s in activity.scripts
             )
         if is_running or unit_of(job) in activity.units:
-            yield job.name
+            yield job
 
 
 def _normalize(command: str) -> bytes:

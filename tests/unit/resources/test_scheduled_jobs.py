@@ -21,7 +21,7 @@ from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
-from hasys.resources.scheduled_jobs.runs import Activity, name_runs
+from hasys.resources.scheduled_jobs.runs import Activity, Runs, name_runs
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.jobs import build_resource
 from hasys.workflows.protection.unprotect import describe_group
@@ -353,8 +353,26 @@ def test_runs_behind_the_gate_are_named(n1: Server) -> None:
     )
     line = n1.files.crontab("/etc/cron.d/dump").jobs[0]
     expected = ("dump.timer", f"/etc/cron.d/dump:{line.id}", "/etc/cron.daily/shop", "/etc/cron.daily/then")
-    assert name_runs(n1.files.machine, "shop", activity) == expected
+    assert tuple(name_runs(n1.files.machine, "shop", activity)) == expected
     assert line.split_input()[1] == "input\n"
+
+
+@pytest.mark.parametrize(
+    ("schedule", "minutes"),
+    [
+        *((schedule, 3) for schedule in ("* * * * *", "minutely", "*-*-* *:*:00", "OnUnitActiveSec=30s")),
+        *((schedule, 15) for schedule in ("*/5 * * * *", "*:0/5", "OnBootSec=1min OnUnitInactiveSec=5min")),
+        *((schedule, 180) for schedule in ("17 * * * *", "@hourly", "*:09,39", "OnUnitActiveSec=1h")),
+        *((schedule, 1440) for schedule in ("30 2 * * *", "* 2 * * *", "@weekly", "Mon *:0/5", "logrotate")),
+    ],
+)
+def test_job_is_endless_after_three_intervals_without_a_break(schedule: str, minutes: int) -> None:
+    limit, job = 60.0 * minutes, {"job": schedule}
+    runs = Runs().followed_by(job, 0).followed_by(job, limit - 1)
+    assert (runs.are_endless(limit - 1), runs.are_endless(limit)) == (False, True)
+    assert not runs.followed_by({**job, "dump": "@daily"}, limit).are_endless(limit)
+    assert not runs.followed_by({}, limit).are_endless(limit)
+    assert not runs.followed_by({}, limit).followed_by(job, limit).are_endless(limit)
 
 
 def test_release_keeps_the_files_of_the_administrator(n1: Server) -> None:
