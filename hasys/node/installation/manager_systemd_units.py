@@ -13,7 +13,7 @@ from pathlib import Path
 
 import hasys
 from hasys.model.advised_commands import shell_word
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
 from hasys.node.installation import unit_files
@@ -25,6 +25,7 @@ NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _LIBRARIES = ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2")
 _PRIVATE_TMP_DIRS = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108  # Only compared.
 """The directories that systemd replaces by empty ones for every dynamic user."""
+_HOME_DIRS = (Path("/root"), Path("/home"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,11 +97,14 @@ WantedBy=multi-user.target
                     "--key, or run the web manager on a machine with systemd 247 or later",
                 )
             )
-        if obstacle := describe_unreadable_program(list_program_directories()):
-            raise Refused(obstacle)
         unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)
         was_running = systemd.is_active(self.unit)
-        systemd.enable_and_start(self.unit)
+        try:
+            systemd.enable_and_start(self.unit)
+        except Refused as error:
+            if cause := describe_unreadable_program(list_program_directories()):
+                raise Refused(concat(error, "\n", cause)) from None
+            raise
         if was_running:  # Even with an unchanged unit, because systemd reads the certificate files only at a start.
             systemd.restart(self.unit)
         on_progress(
@@ -154,29 +158,36 @@ def list_program_directories() -> list[Path]:
     return sorted(path for path in paths if paths.isdisjoint(path.parents))
 
 
-def _is_in_private_tmp(directory: Path) -> bool:
-    return any(map(directory.is_relative_to, _PRIVATE_TMP_DIRS))
+def _is_closed(directory: Path) -> bool:
+    return directory.exists() and not directory.stat().st_mode & stat.S_IXOTH
 
 
 def render_mounts(directories: Iterable[Path]) -> str:
-    """Return the settings that show a service those of the directories that its private /tmp would hide."""
-    hidden = (str(path).replace("%", "%%") for path in directories if _is_in_private_tmp(path))
-    return "".join(f'BindReadOnlyPaths="{path}"\n' for path in hidden)
+    """Return the settings that show a service the directories that are in /tmp, or below one that it cannot enter.
+
+    The service sees nothing else of such a parent, because an empty file system takes its place.
+    """
+    lines = []
+    for directory in directories:
+        if not any(map(directory.is_relative_to, _PRIVATE_TMP_DIRS)):
+            if (closed := next(filter(_is_closed, reversed(directory.parents)), None)) is None:
+                continue
+            is_home = any(map(closed.is_relative_to, _HOME_DIRS))
+            lines.append("ProtectHome=tmpfs" if is_home else f'TemporaryFileSystem="{closed}:ro"')
+        lines.append(f'BindReadOnlyPaths="{directory}"')
+    return "".join(f"{line}\n".replace("%", "%%") for line in dict.fromkeys(lines))
 
 
 def describe_unreadable_program(directories: Iterable[Path]) -> str:
-    """Return why a dynamic user cannot enter one of the directories, or "" if it can enter all."""
-    for directory in directories:
-        parents = () if _is_in_private_tmp(directory) else directory.parents  # systemd creates those of a mount.
-        if closed := next((path for path in (directory, *parents) if not path.stat().st_mode & stat.S_IXOTH), None):
-            return msg(
-                "install.program_unreadable",
-                "the service runs as a user of its own, who cannot read hasys in {directory}; install hasys in a "
-                "directory such as /opt/hasys, or run: chmod o+rx {path}",
-                directory=directory,
-                path=shell_word(str(closed)),
-            )
-    return ""
+    """Return the likely cause of a failed start if other users cannot enter one of the directories, or else ""."""
+    if (closed := next(filter(_is_closed, directories), None)) is None:
+        return ""
+    return msg(
+        "install.program_unreadable",
+        "the service runs as a user of its own, who cannot read hasys in {directory}; run: chmod -R o+rX {path}",
+        directory=closed,
+        path=shell_word(str(closed)),
+    )
 
 
 NOTIFIER_SERVICE = SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
@@ -186,10 +197,10 @@ def render_notifier_unit() -> str:
     return NOTIFIER_SERVICE.render_unit(["manager", "notifier", "run", "--data", str(NOTIFIER_DIR)])
 
 
-def describe_installation_obstacle() -> str:
-    """Return why this installation of hasys cannot run the manager or the notifier as a service, or "" if it can."""
+def describe_missing_libraries() -> str:
+    """Return how to install the libraries of the manager and the notifier, or "" if this machine has them."""
     if all(map(find_spec, _LIBRARIES)):
-        return describe_unreadable_program(list_program_directories())
+        return ""
     return msg(
         "manager_protection.extra_missing",
         "the libraries of the web manager are not installed; run: {command}",

@@ -19,7 +19,7 @@ from hasys.node.backup_setup import transfer
 from hasys.node.installation.manager_systemd_units import (
     NOTIFIER_DIR,
     NOTIFIER_SERVICE,
-    describe_installation_obstacle,
+    describe_missing_libraries,
     render_notifier_unit,
 )
 from hasys.util import commands, systemd
@@ -47,7 +47,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
 def _prepare(config: NodeConfig, url: str) -> str:
     if not systemd.is_running():
         raise Refused(msg("manager_protection.no_systemd", "this node does not run systemd"))
-    if obstacle := describe_installation_obstacle():
+    if obstacle := describe_missing_libraries():
         raise Refused(obstacle)
     if _serves_other_cluster(config):
         raise Refused(

@@ -25,7 +25,7 @@ from hasys.model.manager_protection import (
 )
 from hasys.model.service_protection import Findings, Prerequisites
 from hasys.node.installation import unit_files
-from hasys.node.installation.manager_systemd_units import SandboxedService, describe_installation_obstacle
+from hasys.node.installation.manager_systemd_units import SandboxedService, describe_missing_libraries
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
@@ -76,7 +76,7 @@ def _find_obstacles(request: ManagerCheck, node: str) -> Iterator[str]:
             other=protection.version,
             node=request.source,
         )
-    if missing := describe_installation_obstacle():
+    if missing := describe_missing_libraries():
         yield missing
     status = show_unit(MANAGER_UNIT)
     if current is not None and (current.cluster, current.group) == (protection.cluster, protection.group):

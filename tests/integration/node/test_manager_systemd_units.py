@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.node.installation.manager_systemd_units import SandboxedService, describe_unreadable_program
+from hasys.node.installation.manager_systemd_units import SandboxedService, describe_unreadable_program, render_mounts
 from hasys.workflows.progress import ignore_progress
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.messages import has_message
@@ -18,7 +18,6 @@ from tests.support.messages import has_message
 def test_start_restarts_only_a_running_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: bool) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     monkeypatch.setattr("hasys.node.installation.manager_systemd_units.UNIT_DIR", tmp_path)
-    monkeypatch.setattr("hasys.node.installation.manager_systemd_units.list_program_directories", list)
     monkeypatch.setattr("hasys.util.systemd.is_active", lambda unit: running)
     service = SandboxedService("hasys-manager", "manager")
     service.start(service.render_unit(["manager", "run", "--proxy", "192.0.2.15"]), ignore_progress, ignore_progress)
@@ -37,12 +36,17 @@ def test_service_sees_an_installation_that_its_private_tmp_would_hide(
     assert (f'BindReadOnlyPaths="{prefix}"' in lines) == is_mounted
 
 
-@pytest.mark.parametrize(("parent", "is_readable"), [("/tmp", True), ("/dev/shm", False)])
-def test_directory_that_the_service_cannot_enter_is_named(parent: str, is_readable: bool) -> None:
-    with tempfile.TemporaryDirectory(dir=parent) as private:
-        (program := Path(private, "venv")).mkdir()
-        program.chmod(0o755)
-        obstacle = describe_unreadable_program([program])
-        assert not obstacle if is_readable else has_message(obstacle, "install.program_unreadable", path=private)
-        program.chmod(0o700)
-        assert has_message(describe_unreadable_program([program]), "install.program_unreadable", path=str(program))
+def test_service_sees_only_the_installation_below_a_directory_that_it_cannot_enter() -> None:
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as private:
+        programs = [Path(private, name) for name in ("venv", "hasys")]
+        mounts = [f'BindReadOnlyPaths="{path}"' for path in programs]
+        assert render_mounts(programs).splitlines() == [f'TemporaryFileSystem="{private}:ro"', *mounts]
+        Path(private).chmod(0o755)
+        assert render_mounts(programs) == ""
+
+
+def test_unreadable_installation_is_named(tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    assert not describe_unreadable_program([tmp_path])
+    tmp_path.chmod(0o700)
+    assert has_message(describe_unreadable_program([tmp_path]), "install.program_unreadable", path=str(tmp_path))
