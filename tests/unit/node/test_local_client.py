@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
@@ -11,6 +13,7 @@ from hasys.model.errors import NoMajority
 from hasys.node.recovery import local_client
 from hasys.node.recovery.local_client import AgentState, LocalClient
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.timed_stops import STOP_SECONDS, renewing_stop
 
 pytestmark = pytest.mark.anyio
 
@@ -27,3 +30,24 @@ async def test_agent_describes_its_database_and_servers_answer_other_calls(monke
     assert (await client.status()).groups[0].resources[0].database.primary == "n1"
     assert servers.mock_calls == []
     assert await client.inventory("n1") is servers.inventory.return_value
+
+
+async def test_stop_is_renewed_without_replacing_the_operation_that_is_watched(monkeypatch: pytest.MonkeyPatch) -> None:
+    group = pb.Group(metadata={"name": "db"}, status={"phase": "Stopped", "starts_at": 1})
+    state = AgentState(Path("agent.sock"), pb.Node(metadata={"name": "n1"}), [pb.Object(group=group)])
+    renewed = asyncio.Event()
+
+    async def exchange(socket: Path, request: bytes) -> bytes:
+        spec = pb.OperationSpec.FromString(request)
+        if spec.internal and spec.HasField("lasts"):
+            renewed.set()
+        return pb.Operation(status={"message": spec.Type.Name(spec.type)}).SerializeToString()
+
+    monkeypatch.setattr(local_client, "read_agent_state", AsyncMock(return_value=state))
+    monkeypatch.setattr("hasys.workflows.timed_stops.RENEWAL_SECONDS", 0)
+    monkeypatch.setattr(local_client, "_exchange", exchange)
+    client: Any = LocalClient(AsyncMock(**{"get.side_effect": NoMajority()}), state, NoMajority())
+    async with asyncio.timeout(STOP_SECONDS), renewing_stop(client, "db", "restore"):
+        await client.create_operation(pb.OperationSpec(type="Run"))
+        await renewed.wait()
+    assert (await anext(client.watch())).changes[0].object.operation.status.message == "Run"
