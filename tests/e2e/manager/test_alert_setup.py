@@ -139,12 +139,12 @@ def test_advice_after_the_replacement_of_the_managers_server_restores_the_alerts
             replace = hasys(f"node replace n1 n3 --address {new.address()},{new.address(1)} --timeout 200s")
             replacement = pool.submit(shell, "n2", f"{replace} >/run/replace.log")
             (token,) = until(
-                lambda: re.findall(r"hasys (?:node )?join (\S{20,})", shell("n2", "cat /run/replace.log; true")),
+                lambda: re.findall(r"hasys join (\S{20,})", shell("n2", "cat /run/replace.log; true")),
                 120,
                 "the token",
                 every=0.5,
             )
-            joining.hasys(new, "node", "join", token)
+            joining.hasys(new, "join", token)
             advice = replacement.result()
         assert has_message(advice, "alert_setup.manager_may_be_lost", name="manager", node="n1")
         revoke, alerts = re.findall(r"'hasys (manager [^']+)'", advice)[:2]
