@@ -11,12 +11,14 @@ _IS_LISTENING = 'test -S "$0" && grep -qF "/${0##*/}" /proc/net/unix'
 """Compares only the file name, because the kernel lists the path that the server used, such as one below /var/run."""
 _REQUESTS = {
     "postgresql": r"\0\0\0\10\4\322\26\60",  # GSSENCRequest, which it answers without a login or a log entry
-    "mariadb": "",  # It speaks first.
     "redis": r"PING\r\n",
     "memcached": r"version\r\n",
     "mongodb": r"GET / HTTP/1.0\r\n\r\n",  # It explains that this is not its HTTP port.
 }
-"""For each kind of database, a request in the notation of printf. The kernel accepts connections for a frozen one."""
+"""For each kind of database, a request in the notation of printf. The kernel accepts connections for a frozen one.
+
+MariaDB is asked by its own client (``check_command``), because it blocks a host that does not finish its logins.
+"""
 _ANSWERS_AT_PORT = 'exec 3<>"/dev/tcp/${HASYS_ADDRESS:-$0}/$1" && printf "$2" >&3 && { read -r -n 1 <&3 || true; }'
 """Waits for any reply, or for the end of the connection, which is how a server that requires TLS replies."""
 _ANSWERS_AT_SOCKET = (
@@ -48,7 +50,7 @@ def ask_database(engine: str, port: int, host: str = "127.0.0.1") -> dict[str, A
     if engine not in _REQUESTS:
         return {}
     command = ["bash", "-c", _ANSWERS_AT_PORT, host, str(port), _REQUESTS[engine]]
-    return {"script": {"command": command}, "timeout": "60s" if engine == "mariadb" else "10s"}  # It can wait for DNS.
+    return {"script": {"command": command}, "timeout": "10s"}
 
 
 def _check_port(port: int, **fields: str) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from hasys.node.protection.service_links import find_engine
 from hasys.util.waiting import wait_until
 from hasys.workflows.protection.service_manifest import render_manifest
 
-PROGRAMS = ("postgres", "mariadbd", "redis-server", "memcached", "mongod")
+PROGRAMS = ("postgres", "redis-server", "memcached", "mongod")
 SERVER = """
 import socket, sys
 server = socket.socket(fileno=int(sys.argv[1]))
