@@ -248,6 +248,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         is_disk=None not in (resource_kind(stored).unmount_timeout, resource_kind(stored).mount_point),
         move_blocker=restore_codes(status.move_blocker, status.codes) or compat.parse_move_blocker(status.message),
         running_jobs=tuple(filter(is_job_name, status.running_jobs[:MAX_REPORTED_RUNS])),
+        jobs_endless=status.jobs_endless,
         progress=status.progress,
     )
 

@@ -189,6 +189,8 @@ class Resource:
     move_blocker: str = ""
     """Why this running disk could not be unmounted for a move, or "" if it could."""
     running_jobs: tuple[str, ...] = ()
+    jobs_endless: bool = False
+    """Whether none of the running jobs is expected to end."""
     progress: int = 0
     """A counter that rises while a long start or stop makes progress."""
 

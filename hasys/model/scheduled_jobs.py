@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 
 from hasys.model.advised_commands import shell_word
-from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.coded_messages import msg
 
 CONFIG_DIR = "/etc/hasys-jobs"
 """Unlike the directories of a node, these two are open to every user, because any user may have a job."""
@@ -170,15 +170,6 @@ def seconds_until_endless(schedule: str) -> float:
             factor = int(next(filter(None, match.groups()), "1"))
             return min(ENDLESS_INTERVALS * max(factor, 1) * seconds, ENDLESS_SECONDS)
     return ENDLESS_SECONDS
-
-
-def describe_endless_runs() -> str:
-    """Return the part of a resource's message by whose code the leader knows that a wait would be in vain."""
-    return msg("jobs.endless", "the running jobs do not seem to end, so a switchover does not wait for them")
-
-
-def has_only_endless_runs(message: str) -> bool:
-    return any(item.code == "jobs.endless" for item in iter_coded_messages(message))
 
 
 def describe_interruption(group: str, job: str) -> str:

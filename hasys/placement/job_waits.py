@@ -9,7 +9,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
-from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS, has_only_endless_runs
+from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS
 from hasys.model.timing import format_seconds
 from hasys.placement import group_rules, pre_switchover_sync, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
@@ -46,9 +46,7 @@ def wait_for_switchover(builder: DecisionBuilder, op: Operation, group: Group) -
 def _list_awaited(group: Group, op: Operation) -> list[str]:
     """Return the jobs that delay a move. Only an operator who asks for a longer wait expects an endless job to end."""
     resources = (item for item in group.resources if group.is_resource_report_current(item))
-    awaited = (
-        item for item in resources if op.job_wait > DEFAULT_WAIT_SECONDS or not has_only_endless_runs(item.message)
-    )
+    awaited = (item for item in resources if op.job_wait > DEFAULT_WAIT_SECONDS or not item.jobs_endless)
     return [job for item in awaited for job in item.running_jobs]
 
 

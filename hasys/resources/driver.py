@@ -142,6 +142,8 @@ class ResourceCondition:
     """Whether a farm's address sends probes although it is not running. It too lasts until the next update."""
     running_jobs: tuple[str, ...] = ()
     """The scheduled jobs that have a run in progress. They too last until the next update."""
+    jobs_endless: bool = False
+    """Whether none of them is expected to end."""
     progress: int = 0
     """A counter that rises while a long start or stop makes progress. It lasts until the state changes."""
     commits_waiting_since: float | None = None
@@ -243,7 +245,9 @@ class Driver(ABC):
 
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Update the condition, and notify the reconciler if anything changed."""
-        updated = self._condition.with_(state=state, message=message, move_blocker="", probing=False, running_jobs=())
+        updated = self._condition.with_(
+            state=state, message=message, move_blocker="", probing=False, running_jobs=(), jobs_endless=False
+        )
         if state is not self._condition.state:
             updated = updated.with_(progress=0)
         updated = updated.with_(**changes)

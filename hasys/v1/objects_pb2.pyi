@@ -2171,6 +2171,7 @@ class ResourceStatus(_message.Message):
     PROBING_FIELD_NUMBER: _builtins.int
     RUNNING_JOBS_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
+    JOBS_ENDLESS_FIELD_NUMBER: _builtins.int
     PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -2197,6 +2198,8 @@ class ResourceStatus(_message.Message):
     """For a farm's address: the node sends multicast probes although it is not Running. Absent otherwise."""
     progress: _builtins.int
     """For a long start or stop: a counter that rises while it makes progress. Absent otherwise. From cluster level 32."""
+    jobs_endless: _builtins.bool
+    """For ScheduledJobs: none of the running jobs is expected to end. Absent otherwise."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2239,17 +2242,22 @@ class ResourceStatus(_message.Message):
         probing: _builtins.bool | None = ...,
         running_jobs: _abc.Iterable[_builtins.str] | None = ...,
         progress: _builtins.int | None = ...,
+        jobs_endless: _builtins.bool | None = ...,
         promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "_progress", b"_progress", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "_progress", b"_progress", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__jobs_endless: _TypeAlias = _typing.Literal["jobs_endless"]  # noqa: Y015
+    _WhichOneofArgType__jobs_endless: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless"]  # noqa: Y015
     _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
     _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
     _WhichOneofReturnType__progress: _TypeAlias = _typing.Literal["progress"]  # noqa: Y015
     _WhichOneofArgType__progress: _TypeAlias = _typing.Literal["_progress", b"_progress"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__jobs_endless) -> _WhichOneofReturnType__jobs_endless | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__probing) -> _WhichOneofReturnType__probing | None: ...
     @_typing.overload

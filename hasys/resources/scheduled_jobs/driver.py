@@ -152,9 +152,10 @@ class ScheduledJobsDriver(Driver):
     def _report(self, *problems: str) -> None:
         sources, active = ", ".join(list_sources(self._resource)), self._runs.names
         running = msg("jobs.running_now", "running now: {names}", names=", ".join(active)) if active else ""
-        endless = names.describe_endless_runs() if self._runs.are_endless(anyio.current_time()) else ""
-        message = join_texts("; ", filter(None, (endless, *problems, running, sources)))  # Its end may be cut off.
-        self.set_state(State.RUNNING, message, degraded=False, running_jobs=active)
+        is_endless = self._runs.are_endless(anyio.current_time())
+        note = msg("jobs.endless", "the running jobs do not seem to end, so a switchover does not wait for them")
+        message = join_texts("; ", filter(None, (*problems, running, note if is_endless else "", sources)))
+        self.set_state(State.RUNNING, message, degraded=False, running_jobs=active, jobs_endless=is_endless)
 
     async def _open_gate(self) -> None:
         await self.stop(force=True)

@@ -7,11 +7,9 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Operation, OperationType
-from hasys.model.coded_messages import concat
 from hasys.model.placement_records import Assignment, OperationState, Phase
-from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS, describe_endless_runs
+from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS
 from hasys.placement.what_if import predict_operation
-from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.support.placement.decisions import DecisionSummary, decide
@@ -23,11 +21,11 @@ each_move = pytest.mark.parametrize("move", [SWITCHOVER, DRAIN], ids=["switchove
 
 
 class Cluster(TwoSites):
-    def report(self, *jobs: str, message: str = "") -> None:
+    def report(self, *jobs: str, are_endless: bool = False) -> None:
         obj = pb.Object(scheduled_jobs={"metadata": {"name": "jobs", "group": "db"}})
         self.must_put(obj)
         obj.scheduled_jobs.status.CopyFrom(pb.ResourceStatus(node="n1", epoch=3, state="Running", running_jobs=jobs))
-        set_reported_prose(obj.scheduled_jobs.status, message=message)
+        obj.scheduled_jobs.status.jobs_endless = are_endless
         assert self.apply(Mutation(put_status=obj)).done
 
     def decide(self, *operations: Operation, at: float = NOW) -> DecisionSummary:
@@ -59,7 +57,7 @@ def test_move_begins_when_the_job_ends(cluster: Cluster, move: Operation) -> Non
 
 @each_move
 def test_endless_job_delays_only_a_move_with_a_longer_wait(cluster: Cluster, move: Operation) -> None:
-    cluster.report("dump.timer", message=concat(describe_endless_runs(), "; ", "/etc/cron.d/many, " * 200))
+    cluster.report("dump.timer", are_endless=True)
     cluster.begin_wait(move)
     assert cluster.decide(replace(move, job_wait=int(DEFAULT_WAIT_SECONDS))).operations["op"].is_running
 
