@@ -116,7 +116,8 @@ WITHOUT_SCENARIO = {
         config show,
         backup, cert show, check, completion, data backups, demo, describe, directory status, docs, doctor, events, get,
         help, history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
-        maintenance status, manager list, manager notifier list, manager notifier test, manager snapshot, member here,
+        maintenance status, manager list, manager notifier export,
+        manager notifier list, manager notifier test, manager snapshot, member here,
         member list, module check, module list, module new, module pack, module show, networks, new directory,
         new mariadb, node inventory, ocf agents, ocf describe, policy show, postgresql backup list,
         postgresql config show, postgresql slots, postgresql status, quarantine export, quarantine inspect,
@@ -343,7 +344,7 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
             process = interrupt(cluster, scenario.command, fault, step)
             cluster.sleep(SILENCE_SECONDS + 3)
             try:
-                assert fault != "hangup" or is_served(cluster) or cluster.nodes.is_on_volume
+                assert fault != "hangup" or is_served(cluster)
                 for record in (records := unfinished_commands(cluster)):
                     run_remedy(cluster, record)
                     assert unfinished_commands(cluster) == []
@@ -374,7 +375,7 @@ def test_second_interrupted_installation_is_undone_to_the_state_before_the_first
         assert is_served(cluster)
 
 
-@pytest.mark.parametrize("name", ["data restore", "data restore: database"])
+@pytest.mark.parametrize("name", ["data restore", "data restore: database", "postgresql restore"])
 def test_group_starts_by_itself_after_its_restore_was_killed(name: str) -> None:
     scenario = SCENARIOS[name]
     with prepared(scenario) as cluster:
