@@ -29,6 +29,7 @@ VICTIM = "n2"
 """The only node that fails. A reboot would hide a leak, and so would a fence, which restarts the agent."""
 SWITCHOVERS_PER_ROUND = 5
 FILL_SECONDS = 600.0
+EVIDENCE_DIR = Path("out/aging")
 WORKER = "hasys.directories"
 ROLES = ("node", "witness", "store", "guard", "agent", WORKER)
 TOLERANCES = {"MiB": 1.0, "descriptors": 2, "threads": 2, "entries": 2}
@@ -166,6 +167,8 @@ def main() -> int:
             if newly_lost := service.missing(active) - reported:
                 reported |= newly_lost
                 print(f"round {number}: {active} lacks the acknowledged writes {sorted(newly_lost)}")
+                if isinstance(service, DirectoryService):
+                    print(service.save_evidence(newly_lost, EVIDENCE_DIR / time.strftime("%Y%m%d-%H%M%S")))
                 print(cluster.hasys("events", "--limit", "100"), cluster.diagnostics(), sep="\n")
             if options.json:
                 options.json.write_text(json.dumps(samples))

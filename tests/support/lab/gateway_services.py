@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -108,6 +109,17 @@ class DirectoryService(Service):
 
     def count_torn_records(self, node: str) -> int:
         return len(journal.parse(self._read_journal(node))[1])
+
+    def save_evidence(self, lost: Collection[int], target: Path) -> str:
+        """Copy each node's replica below ``target``, and return its bytes around the first lost requests."""
+        lines = [f"the replicas are saved in {target}"]
+        target.mkdir(parents=True)
+        for node in self.cluster.nodes:
+            # The service goes on, so a file may vanish during the copy.
+            subprocess.run(["cp", "-a", self.cluster.machine(node).disk / "srv", target / node], check=False)
+            content = (target / node / "journal").read_bytes()
+            lines += (f"{node}, write {number}, {journal.describe_gap(content, number)}" for number in sorted(lost)[:5])
+        return "\n".join(lines)
 
     def _read_journal(self, node: str) -> bytes:
         return (self.cluster.machine(node).disk / "srv/journal").read_bytes()

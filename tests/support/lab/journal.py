@@ -6,6 +6,7 @@ Usage: ``python -m tests.support.lab.journal RECORD ADDRESS``, which runs the cl
 from __future__ import annotations
 
 import mmap
+import re
 import select
 import socket
 import sys
@@ -50,6 +51,14 @@ def parse(content: bytes) -> tuple[set[int], list[int]]:
             tears.append(start)
         numbers.add(int(content[start:end]))
     return numbers, tears
+
+
+def describe_gap(content: bytes, number: int) -> str:
+    """Return the offset and the bytes around the place at which the record of a request should be."""
+    earlier = (match for match in re.finditer(rb"(\d+)\n", content) if int(match[1]) < number)
+    end = max(earlier, key=lambda match: int(match[1]), default=None)
+    start = max(0, (end.end() if end else 0) - 2 * RECORD_BYTES)
+    return f"from offset {start}: {content[start : start + 5 * RECORD_BYTES]!r}"
 
 
 def run_client(recorder: Recorder, address: str) -> None:

@@ -4,7 +4,7 @@ import mmap
 
 import pytest
 
-from tests.support.lab.journal import RECORD_BYTES, parse
+from tests.support.lab.journal import RECORD_BYTES, describe_gap, parse
 
 WHOLE_RECORDS = mmap.PAGESIZE // RECORD_BYTES
 
@@ -26,3 +26,8 @@ def test_record_after_a_tear_at_a_page_boundary_counts_and_the_torn_one_does_not
 def test_other_damage_is_an_error(damaged):
     with pytest.raises(ValueError, match="damaged"):
         parse(damaged + records([9000]))
+
+
+def test_gap_is_shown_with_the_records_around_it() -> None:
+    shown = describe_gap(records((5, 6, 7, 9, 10, 11, 12)), 8)
+    assert shown == f"from offset {RECORD_BYTES}: {records((6, 7, 9, 10, 11))!r}"
