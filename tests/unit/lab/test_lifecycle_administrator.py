@@ -25,6 +25,7 @@ WRITES = {1: 10.0, 2: 20.0, 3: 30.0}
             english("recover.choose_side", command="hasys recover", first="n1", second="n2"),
             [Command(("recover", "--to", "n1")), Command(("recover", "--to", "n2"))],
         ),
+        ("unreachable from n2; if it is lost for good, run 'hasys node replace n1 n1' on n2", []),
         (english("cli_quarantine.put_back", group="db", id="ID"), []),
     ],
 )

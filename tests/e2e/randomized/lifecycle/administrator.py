@@ -198,6 +198,8 @@ class Administrator:
                 self._cut(*presumed_off)
                 self._is_split = True
             result = world.command(node, *arguments, *flags[1].split(), timeout=700)
+            if not result.status:  # hasys has had the chance to ask, so it owes nothing that is missing now.
+                self._interrupted.clear()
         output = result.out + result.err
         if flags or not result.status:
             is_choice = not _CHOOSING_WORDS.isdisjoint(arguments) or "--to" in arguments

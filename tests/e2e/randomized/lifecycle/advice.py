@@ -14,7 +14,8 @@ ANY_NODE = "NODE"
 """The placeholder for which the administrator chooses a server."""
 _DATE = re.compile(r"(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d(?::\d\d)?)(\s?UTC|Z)?")
 _LOSS = re.compile(r"\b(lost|loses?|missing|quarantine)\b", re.IGNORECASE)
-_NOT_AN_INSTRUCTION = re.compile(r"(?:\bsee|\bIf a node fails, run) '$", re.IGNORECASE)
+_NOT_AN_INSTRUCTION = re.compile(r"(?:\bsee|(?:a node fails|lost for good), run) '$", re.IGNORECASE)
+"""What precedes a reference, or advice for a case that does not occur: every server returns."""
 _ONLY_SHOWS = re.compile(r"'(?: there| on \S+)? (?:shows|lists)\b")
 
 
