@@ -147,3 +147,21 @@ def test_wiped_member_loses_no_acknowledged_write_and_eventually_votes_again(blo
         wipe(world)
         continue_history(world, 4.0, power=True)
         world.settle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("block", range(5, 10))  # In seed 9, the damaged member overtakes its peer.
+def test_one_of_two_voters_regains_its_damaged_log_and_loses_no_acknowledged_write(block: int) -> None:
+    for seed in seed_block(block, 1):
+        world = World(2, 3000 + seed)
+        world.start_all()
+        for _ in range(2):
+            world.settle()
+            world.run(3.0)  # Even a slow disk has now stored that the member votes.
+            continue_history(world, 2.0, power=True)
+            machine = world.machines[world.rng.choice(list(world.machines))]
+            if machine.core is not None:
+                world.crash(machine.name, power=True)
+            machine.disk.corrupt("journal", 30)
+            continue_history(world, 3.0, power=True)
+        world.settle()

@@ -29,6 +29,7 @@ MARKER_SLOT_BYTES = 512
 """Distance between slots. Each has its own sector, so that a torn write of one leaves the others intact."""
 MARKER_SLOTS = 4
 _SNAPSHOT = struct.Struct(">8sIQQQ")  # magic, checksum of the rest, index, term, length
+_PAIR = struct.Struct(">QQ?")  # generation, index, whether the log was lost; the peer's name and a checksum follow
 
 
 class CorruptData(Exception):
@@ -85,6 +86,33 @@ def decode_markers(data: bytes) -> list[DurableBatchMarker]:
         if checksum == zlib.crc32(salt + struct.pack(">Q", serial)):
             markers.append(DurableBatchMarker(slot, salt, serial))
     return markers
+
+
+@dataclass(frozen=True, slots=True)
+class PairMark:
+    """Says that this member and ``peer`` are the only voters (:mod:`hasys.store.raft.pair_vote`)."""
+
+    peer: str
+    generation_id: int
+    index: int
+    """An entry that the two have committed."""
+    is_log_lost: bool = False
+    """Whether this member's log has been quarantined since, as opposed to given up for another generation."""
+
+
+def encode_pair_mark(mark: PairMark | None) -> bytes:
+    if mark is None:
+        return b""
+    fields = _PAIR.pack(mark.generation_id, mark.index, mark.is_log_lost) + mark.peer.encode()
+    return fields + zlib.crc32(fields).to_bytes(4, "big")
+
+
+def decode_pair_mark(data: bytes) -> PairMark | None:
+    """Return None if there is no intact mark. It is then written again from the log."""
+    fields, checksum = data[:-4], int.from_bytes(data[-4:], "big")
+    if len(fields) < _PAIR.size or checksum != zlib.crc32(fields):
+        return None
+    return PairMark(fields[_PAIR.size :].decode(), *_PAIR.unpack_from(fields))
 
 
 def salt_of(data: bytes) -> bytes:

@@ -17,6 +17,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
+from hasys.store.raft import pair_vote
 from hasys.store.raft.competing_sites import CompetingSites
 from hasys.store.raft.elections import QUERY_ATTEMPT, Elections
 from hasys.store.raft.empty_log_vote_check import Admission
@@ -138,13 +139,15 @@ class RaftCore(RaftState):
             case "greeting":
                 self.admission.on_greeting(peer, message.greeting)
             # elections
-            case "pre_vote" if self.is_voting:
+            case "pre_vote" if pair_vote.may_vote_for(self, peer, message.pre_vote.last_index):
+                if pair_vote.has_overtaken(self, peer, message.pre_vote.last_term, message.pre_vote.last_index):
+                    self.admission.become_voter()
                 elections.on_pre_vote(peer, term, message.pre_vote)
                 if self.is_leader and term < self.term:
                     self.heartbeats.next_round_at = self.now  # it missed the election: send a heartbeat
             case "pre_vote_answer":
                 self._on_pre_vote_answer(peer, message)
-            case "vote_request" if self.is_voting and (
+            case "vote_request" if pair_vote.may_vote_for(self, peer, message.vote_request.last_index) and (
                 message.vote_request.handed_over or not elections.has_live_leader()
             ):
                 if term > self.term:
@@ -239,6 +242,8 @@ class RaftCore(RaftState):
         self.follower.advance_commit(heartbeat.commit)
         if self.follower.matched_index >= heartbeat.commit:  # a late report may name a member that was removed since
             self.members.hint = None
+        if pair_vote.has_caught_up(self, peer, self.follower.matched_index, heartbeat.commit):
+            self.admission.become_voter()
         self.forwarder.resend_overdue(peer)
 
     # ------------------------------------------------------------ time
@@ -365,6 +370,7 @@ class RaftCore(RaftState):
 
     def take_disk_job(self, now: float) -> WriteJob | None:
         """Return the next disk job, if any. Only one runs at a time; call :meth:`on_persisted` when it is done."""
+        pair_vote.update_mark(self)
         job = self.journal.take_disk_job()
         if job is not None:
             self._job_started_at = now

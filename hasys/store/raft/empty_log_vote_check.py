@@ -5,6 +5,7 @@ A member that votes has promised never to forget. A member that starts without a
 - If any other member has ever voted or accepted entries, the cluster is running. This member becomes a new
   *incarnation*, which replicates the log but neither votes nor counts until a leader that the others elected has
   committed its admission.
+  One of two voters is a special case, see :mod:`hasys.store.raft.pair_vote`.
 - If every other voter reports that it has never started either, this member takes part in the cluster's first election.
   Every voter must be present once. A majority is not enough, because the missing voter might hold acknowledged writes
   that the others have lost. Every later start needs only a majority.
@@ -109,17 +110,35 @@ class Admission:
         self._state.journal.become_voter()
         self._on_admitted()
 
+    def _describe_way_out(self) -> str:
+        """Return the advice for one of two voters that can neither be admitted nor elect the other, or ""."""
+        state = self._state
+        others = [name for name in state.voters if name != state.name]
+        if len(state.voters) != 2 or len(others) != 1 or state.leader is not None or state.relies_on(others[0]):
+            return ""
+        return "; " + msg(
+            "raft.nobody_to_admit",
+            "if {peer} is running but has no quorum, shut {node} down, run 'hasys recover' on {peer}, and start "
+            "{node} again",
+            node=state.name,
+            peer=others[0],
+        )
+
     def non_voting_reason(self) -> str:
         """Return in one line why this member does not vote, or "" if it does."""
         if self._state.is_voting:
             return ""
         if self._loss_reason:
-            return msg("raft.not_voting_after_loss", "not voting until readmitted: {reason}", reason=self._loss_reason)
+            reason = msg(
+                "raft.not_voting_after_loss", "not voting until readmitted: {reason}", reason=self._loss_reason
+            )
+            return reason + self._describe_way_out()
         if self._joining:
-            return msg(
+            reason = msg(
                 "raft.not_voting_without_journal",
                 "not voting until admitted: this member has no journal of the running cluster",
             )
+            return reason + self._describe_way_out()
         missing = ", ".join(self._pending_voters())
         if not missing:
             return msg(

@@ -19,19 +19,21 @@ from __future__ import annotations
 import secrets
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
 from google.protobuf.message import DecodeError
 
 from hasys.model.coded_messages import msg
 from hasys.store.log import file_format
-from hasys.store.log.file_format import CorruptData, DurableBatchMarker, SnapshotFile
+from hasys.store.log.file_format import CorruptData, DurableBatchMarker, PairMark, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.v1 import raft_pb2 as pb
 
 JOURNAL_FILE = "journal"
 SNAPSHOT_FILE = "snapshot"
 MARKERS_FILE = "marks"
+PAIR_FILE = "pair"
 FIRST_INDEX = 1
 """The index of the placeholder entry of term 0 with which every log begins."""
 
@@ -64,6 +66,9 @@ class Journal:
         self.incarnation = incarnation
         self.voting = voting
         self.snapshot: SnapshotFile | None = None
+        self.pair: PairMark | None = None
+        """A change of this mark is durable before the next batch is written."""
+        self._stored_pair: PairMark | None = None
         self.seq = 0
         self.durable_seq = 0
         self.durable_index = FIRST_INDEX
@@ -195,6 +200,10 @@ class Journal:
     # ------------------------------------------------------------ disk
     def take_disk_job(self) -> WriteJob | None:
         """Return the next group commit, or None while one is in progress or if there is nothing to write."""
+        if self._job is None and self.pair != self._stored_pair:
+            self._stored_pair = self.pair
+            self._job = WriteJob(self.durable_seq, partial(_write_pair_mark, self._directory, self.pair))
+            return self._job
         if self._job is not None or (not self._pending and not self._rewrite_due):
             return None
         if self._rewrite_due:
@@ -253,6 +262,9 @@ class Journal:
         self.seq = self.ballot_seq = 1
         self._unsynced.append((1, self.last_index))
 
+    def set_loaded_pair_mark(self, mark: PairMark | None) -> None:
+        self.pair = self._stored_pair = mark
+
     def set_sync_marker_slot(self, slot: int) -> None:
         """Record which pair of slots in the sync marker file says how much of the current journal file is durable."""
         self._marker_pair = slot // 2
@@ -265,6 +277,10 @@ class Journal:
         self.durable_seq = job.seq
         while self._unsynced and self._unsynced[0][0] <= job.seq:
             self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])
+
+
+def _write_pair_mark(directory: LogDirectory, mark: PairMark | None) -> None:
+    replace_atomically(directory, PAIR_FILE, file_format.encode_pair_mark(mark))
 
 
 def _write_marker(directory: LogDirectory, marker: DurableBatchMarker) -> None:
@@ -331,16 +347,17 @@ def open_journal(directory: LogDirectory) -> OpenedJournal:
     A damaged journal is quarantined, and the member starts as a new incarnation that does not vote, because it may have
     acknowledged entries that it no longer has.
     """
+    pair, loss_reason = file_format.decode_pair_mark(directory.read(PAIR_FILE) or b""), ""
     try:
-        journal = load_journal(directory)
+        loaded = load_journal(directory)
     except CorruptData as e:
+        loaded, loss_reason = None, str(e)
+        if pair is not None:
+            _write_pair_mark(directory, pair := replace(pair, is_log_lost=True))
         _quarantine_damaged_files(directory)
-        return OpenedJournal(_new_journal(directory), existed=False, loss_reason=str(e))
-    return (
-        OpenedJournal(journal, existed=True, loss_reason="")
-        if journal
-        else OpenedJournal(_new_journal(directory), existed=False, loss_reason="")
-    )
+    journal = loaded or _new_journal(directory)
+    journal.set_loaded_pair_mark(pair)
+    return OpenedJournal(journal, existed=loaded is not None, loss_reason=loss_reason)
 
 
 def load_journal(directory: LogDirectory) -> Journal | None:

@@ -87,6 +87,11 @@ class RaftState:
     def is_voting(self) -> bool:
         return self.journal.voting
 
+    def relies_on(self, peer: str) -> bool:
+        """Return whether this member has lost its log, and still counts for the only other voter, ``peer``."""
+        mark = self.journal.pair
+        return mark is not None and mark.is_log_lost and mark.peer == peer and not self.is_voting
+
     @property
     def is_electable(self) -> bool:
         """Whether this member may become leader, according to its own log."""
@@ -146,7 +151,8 @@ class RaftState:
         :mod:`hasys.store.raft.follower` and :mod:`hasys.store.raft.leader`.
         """
         journal = self.journal
-        message = pb.Message(term=self.term, incarnation=journal.incarnation, voting=journal.voting, **body)
+        voting = journal.voting or self.relies_on(peer)
+        message = pb.Message(term=self.term, incarnation=journal.incarnation, voting=voting, **body)
         outgoing = OutgoingMessage(peer, message, network, all_networks, bulk)
         if journal.ballot_seq > journal.durable_seq:
             self._held.append((journal.ballot_seq, outgoing))

@@ -33,7 +33,7 @@ from hasys.store.log import file_operations as log_files
 from hasys.store.log.file_format import CorruptData, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, MembershipTracker, StartupInfo, pack_snapshot
-from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, load_journal
+from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, PAIR_FILE, SNAPSHOT_FILE, Journal, load_journal
 from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
 from hasys.store.sites.replica_selection import choose_recovery_node
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
@@ -221,7 +221,7 @@ def archive_log(directory: LogDirectory, suffix: str) -> None:
     """
     if directory.read(f"{JOURNAL_FILE}.{suffix}") is not None:
         return
-    for file in (SNAPSHOT_FILE, MARKERS_FILE):
+    for file in (SNAPSHOT_FILE, MARKERS_FILE, PAIR_FILE):
         if directory.read(file) is not None:
             directory.rename(file, f"{file}.{suffix}")
     directory.sync_directory()

@@ -7,12 +7,12 @@ from functools import partial
 from pathlib import Path
 
 from hasys.config import Member
-from hasys.store.log.file_format import SnapshotFile
+from hasys.store.log.file_format import PairMark, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.main import report_failure
-from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, open_journal
+from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, PAIR_FILE, SNAPSHOT_FILE, Journal, open_journal
 from hasys.store.sites import generations
 from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
@@ -29,6 +29,7 @@ def _flush(journal: Journal) -> None:
 def _run_term(journal: Journal, term: int) -> None:
     """Vote, take a snapshot, and accept entries before and after it."""
     journal.set_term_and_vote(term, f"n{term}")
+    journal.pair = PairMark("n2", 0, term)
     for step in range(4):
         journal.append(b"command", journal.last_index + 1, term)
         if step == 1:
@@ -49,9 +50,11 @@ def _prepare_log(name: str, root: Path) -> Specimen:
         journal = opened.journal
         if opened.loss_reason:
             assert not journal.voting
+            assert journal.pair == PairMark("n2", 0, 2, is_log_lost=True)
             return Outcome.REPAIRED
         assert (journal.term, journal.voted_for, journal.voting) == (2, "n2", True)
         assert (journal.items, journal.snapshot) == (written.items, written.snapshot)
+        assert journal.pair in (None, PairMark("n2", 0, 1), written.pair), "the core makes it agree with the log"
         return Outcome.UNAFFECTED
 
     return Specimen(root / name, older, read)
@@ -81,11 +84,16 @@ def _read_transition(root: Path) -> object:
         return generations._read_transition(directory)
 
 
-_LOG_WRITERS = ("store/log/file_operations.py:create", "store/raft/journal.py:__call__")
+_LOG_WRITERS = (
+    "store/log/file_operations.py:create",
+    "store/raft/journal.py:__call__",
+    "store/raft/journal.py:_write_pair_mark",
+)
 _OUTCOMES = {
     JOURNAL_FILE: Outcome.REPAIRED,
     SNAPSHOT_FILE: Outcome.REPAIRED,
     MARKERS_FILE: Outcome.REPAIRED | Outcome.UNAFFECTED,  # It is mostly padding, and has two slots for each journal.
+    PAIR_FILE: Outcome.UNAFFECTED,
 }
 FILES = [
     *(
