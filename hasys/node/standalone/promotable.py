@@ -19,14 +19,12 @@ from hasys.ocf import agents
 from hasys.ocf.environment import STATE_DIRECTORY, action_environment
 from hasys.ocf.exit_codes import ExitCode
 from hasys.ocf.secrets import read_secret_file
-from hasys.resources.ocf_promotable import mysql, redis
+from hasys.resources.ocf_promotable import mysql, redis, term_note
 from hasys.resources.ocf_promotable.commands import FEATURE_SET
-from hasys.util.files import replace_file
 from hasys.util.waiting import wait_until
 from hasys.v1 import objects_pb2 as pb
 
 _META = {"promotable": "true", "master_max": "1", "clone_max": "1", "notify": "true"}
-_ABOVE_ANY_TERM = 2**62
 _RELAY_LOG_SECONDS = 60.0
 _MONITOR_SCRIPT = (
     'failures=0; while [ $failures -lt 3 ]; do sleep 2; "$0" monitor >/dev/null 2>&1; '
@@ -123,4 +121,4 @@ def save_and_stop(resource: pb.OcfResource) -> None:
 def note_own_writes(data_dir: Path, resource: pb.OcfResource) -> None:
     """Make the agent quarantine the data before it follows another primary. A promotion here replaces the note."""
     (directory := data_dir / "promotable").mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_file(directory / f"{resource.metadata.uid}.term", f"promoted {_ABOVE_ANY_TERM}".encode())
+    term_note.write(directory / f"{resource.metadata.uid}.term", term_note.ABOVE_ANY_TERM)

@@ -10,18 +10,16 @@ import logging
 from contextlib import suppress
 from pathlib import Path
 
-import anyio
 from anyio import to_thread
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.resources.driver import TemporaryError
-from hasys.resources.ocf_promotable import mysql, redis
+from hasys.resources.ocf_promotable import mysql, redis, term_note
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
 from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, LOST_ATTRIBUTE, OUTDATED, SharedState
 from hasys.util import quarantine
-from hasys.util.files import replace_file
 
 log = logging.getLogger(__name__)
 
@@ -98,7 +96,7 @@ class DivergedData:
 
     async def forget(self) -> None:
         with suppress(OSError):
-            await anyio.Path(self._note).unlink()
+            await to_thread.run_sync(term_note.remove, self._note)
 
     def _copy_files(self, parameters: dict[str, str]) -> None:
         files: dict[str, Path] = (redis.list_data_files if self._is_redis else mysql.list_data_files)(parameters)
@@ -111,13 +109,10 @@ class DivergedData:
             self._services.quarantine.copy(origin, files, parent)
 
     async def _read_note(self) -> str:
-        try:
-            return await anyio.Path(self._note).read_text("ascii", "replace")
-        except FileNotFoundError:
-            return ""
+        return await to_thread.run_sync(term_note.read, self._note)
 
     async def _write_note(self, text: str) -> None:
-        await to_thread.run_sync(replace_file, self._note, text.encode())
+        await to_thread.run_sync(term_note.write, self._note, text)
 
     def _hold(self, error: Exception) -> TemporaryError:
         self._held_term = self._first_safe_term

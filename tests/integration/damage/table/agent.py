@@ -18,6 +18,7 @@ from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.replicas.postgresql import two_node_record_file
 from hasys.resources.ocf.leftovers import Leftovers
+from hasys.resources.ocf_promotable import term_note
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.handover.state import Handover, read_handover, write_handover
@@ -31,11 +32,11 @@ from hasys.resources.postgresql.restore.staging_area import (
 from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.restore.records import Copy, read_record, write_record
-from hasys.util import records
+from hasys.util import damage_notices, records
 from hasys.util.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.v1 import api_pb2
 from tests.integration.damage.places import postgres_cluster
-from tests.support.damage import Outcome, StoredFile, record_files
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, record_files
 
 _REPLICA_RECORD = "data/replica-record.web.db.1.json"
 
@@ -110,7 +111,36 @@ def _replica_marker_files(kind: ReplicaMarkerKind, removal: Outcome) -> list[Sto
     return [replace(file, name=f"{file.name} ({kind})") for file in files]
 
 
+def _prepare_term_note(root: Path) -> Specimen:
+    term_note.write(path := root / "1.term", "kept 5")
+    older = path.read_bytes()
+    term_note.write(path, "promoted 7")
+
+    def read() -> Outcome:
+        if (note := term_note.read(path)) == "promoted 7":
+            return Outcome.UNAFFECTED
+        assert note == term_note.ABOVE_ANY_TERM, "the data is quarantined, and comes again from the primary"
+        assert damage_notices.find([root])
+        return Outcome.REPAIRED
+
+    return Specimen(path, older, read)
+
+
+def _write_term_note(root: Path, term: int) -> None:
+    term_note.write(root / "data/promotable/1.term", f"promoted {term}")
+
+
+_TERM_NOTE_WRITERS = ("resources/ocf_promotable/term_note.py:write",)
 FILES = [
+    StoredFile(
+        "data/promotable/1.term", _TERM_NOTE_WRITERS, _prepare_term_note, dict.fromkeys(Damage, Outcome.REPAIRED)
+    ),
+    *record_files(
+        "data/promotable/1.term.checked",
+        _TERM_NOTE_WRITERS,
+        _write_term_note,
+        lambda root: term_note.read(root / "data/promotable/1.term"),
+    ),
     *record_files(
         "data/last-known",
         ("reconciler/cluster/persistent_object_cache.py:_write_file",),
