@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sqlite3
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -45,7 +46,7 @@ class Database:
                 msg(
                     "manager_database.open_failed",
                     "cannot open the web manager's database: {output}",
-                    output=_error_summary(error),
+                    output=self._describe(error),
                 )
             ) from None
 
@@ -84,9 +85,21 @@ class Database:
                 msg(
                     "manager_database.unavailable",
                     "the web manager's database is unavailable: {output}",
-                    output=_error_summary(error),
+                    output=self._describe(error),
                 )
             ) from None
+
+    def _describe(self, error: DBAPIError) -> str:
+        summary = str(error.orig).strip().partition("\n")[0]
+        if getattr(error.orig, "sqlite_errorcode", 0) & 0xFF not in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
+            return summary
+        return msg(
+            "manager_database.damaged",
+            "{path} is damaged ({output}); stop the manager, and restore the file from a backup, or move it away to "
+            "start without users and history",
+            path=self._engine.url.database,
+            output=summary,
+        )
 
     def close(self) -> None:
         self._engine.dispose()
@@ -102,7 +115,3 @@ def _configure_sqlite(connection: Any, _record: object) -> None:
     for setting in ("journal_mode=WAL", "synchronous=FULL", "foreign_keys=ON"):
         cursor.execute(f"PRAGMA {setting}")
     cursor.close()
-
-
-def _error_summary(error: DBAPIError) -> str:
-    return str(error.orig).strip().partition("\n")[0]
