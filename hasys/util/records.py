@@ -35,6 +35,8 @@ JSON ignores that as white space. Protobuf skips it as unknown fields, because a
 """
 _SEAL_BYTES = 72
 _TO_BLANKS, _TO_BITS = bytes.maketrans(b"01", b" \t"), bytes.maketrans(b" \t", b"01")
+_MAX_SERIAL_GAP = 1 << 20
+"""A new record starts at a random serial number. A larger gap shows a file from before the record was last removed."""
 _UNREADABLE = b"\0unreadable"
 _COPY_NAME = re.compile(r"\.(.+)\.copy")
 
@@ -100,7 +102,8 @@ def write(
     The record certainly has its old content until ``on_staged`` is called.
     """
     files = (path, copy_path(path))
-    serial = max((version.serial for file in files if (version := _unseal(_read_bytes(file)))), default=0)
+    serials = [version.serial for file in files if (version := _unseal(_read_bytes(file)))]
+    serial = max(serials, default=int.from_bytes(os.urandom(4), "big") >> 1)
     data = _seal(_Version(serial + 1, content))
 
     def replace_both() -> None:
@@ -133,6 +136,8 @@ def read(
         if copy_data is not None:
             _handle_removal(path, is_refused=copy is not None and if_removed is IfRemoved.REFUSE)
         return None
+    if copy is not None and (version := _unseal(data)) and abs(version.serial - copy.serial) > _MAX_SERIAL_GAP:
+        return _restore(path, parse, None, Damaged(msg("record.unrelated", "the file does not belong to its copy")))
     try:
         value = parse(content := _verify(data, copy_data))
     except Exception as error:

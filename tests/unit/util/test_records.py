@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import json
 import os
+import random
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,21 @@ def test_notice_that_another_user_has_planted_does_not_block(path: Path) -> None
     os.mkfifo(path.with_name(".pipe.damage"))
     path.with_name(".zero.damage").symlink_to("/dev/zero")
     assert damage_notices.find([path.parent]) == []
+
+
+def test_file_from_before_a_removal_is_refused(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its serial number may be the higher one, and either of the two files may be the one that was put back."""
+    monkeypatch.setattr(os, "urandom", random.Random(1).randbytes)
+    versions = []
+    for content in (b"1", b"2"):
+        records.remove(path)
+        records.write(path, content)
+        versions.append(path.read_bytes())
+    for file, copy in (versions, reversed(versions)):
+        path.write_bytes(file)
+        records.copy_path(path).write_bytes(copy)
+        with pytest.raises(records.Damaged):
+            records.read(path, json.loads)
 
 
 def test_removed_record_stays_removed(path: Path) -> None:
