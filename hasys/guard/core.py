@@ -20,6 +20,7 @@ from hasys.guard.address_filter import FilterError
 from hasys.guard.address_filter_controller import FilterController
 from hasys.guard.arbiter_disk import Arbiter
 from hasys.guard.clone_detection import CloneDetector
+from hasys.guard.cold_start import ColdStartCheck
 from hasys.guard.crash_log import CrashLog
 from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
@@ -79,6 +80,8 @@ class Guard:
         self._freezer = Freezer(deps, self.state, self._block_groups)
         holder.get_freeze_scope = self._get_freeze_scope
         self.store_prober = StoreProber(deps, self.state)
+        self._cold_start = ColdStartCheck(deps, self.state, self.store_prober.list_unheard_servers)
+        holder.is_start_withheld = self._cold_start.is_start_withheld
         self.step_aside = StepAside(deps)
         self._programs = ProgramWatch(deps.machine.is_populated)
         self.tokens: TokenStore | None = None
@@ -227,7 +230,9 @@ class Guard:
             lag=self.deps.loop.lag.max_recent_lag,
             agent_connected=self.networks is not None and agent_responsive,
             version=self.deps.version,
-            message=join_texts("; ", filter(None, [message, policy_problem, self._node_problem])),
+            message=join_texts(
+                "; ", filter(None, [message, policy_problem, self._node_problem, self._cold_start.problem])
+            ),
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
             and self.persistent_state.level >= cluster_level.DISK_FAILED,

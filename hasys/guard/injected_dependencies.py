@@ -86,6 +86,9 @@ class GuardDependencies:
     """Writes the ownership tokens to disk so that they survive a power failure (two nodes without a third voter)."""
     prober: AddressProber | None = None
     """Detects a clone of this machine (two nodes without a third voter)."""
+    cold_start_prober: AddressProber | None = None
+    """Detects a server in standalone mode. Each prober receives the answers to its own probes."""
+    witnesses: Collection[str] = ()
     peer_addresses: Mapping[str, str] = field(default_factory=dict)
     """Maps each address of this node to the peer's address in the same network."""
     outside_pair: Collection[str] = ()

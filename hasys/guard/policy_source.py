@@ -71,6 +71,8 @@ class NodePolicySource:
         if config.policy:
             self._prober = self._prober or KernelAddressProber(self._route)
         deps.prober = self._prober if config.policy else None
+        deps.cold_start_prober = deps.cold_start_prober or KernelAddressProber(self._route)
+        deps.witnesses = {member.name for member in config.voters if not member.runs_groups}
         others = (member for member in config.voters if member.name != config.name and member.runs_groups)
         peer = min(others, key=lambda member: member.name == config.absent_voter, default=config.me)
         deps.peer_addresses = dict(zip(config.me.addresses, peer.addresses, strict=False))

@@ -28,6 +28,7 @@ class StoreProber:
         self._deps, self._state = deps, state
         self.replied_at = -math.inf
         """When the store of another node that may have groups last replied."""
+        self._answered: set[str] = set()
         self._numbers = itertools.count(1)
         self._unanswered: Counter[NetworkPath] = Counter()
         """The number of probes sent on each path since its last reply."""
@@ -54,10 +55,15 @@ class StoreProber:
 
     def on_reply(self, reply: ProbeReply) -> None:
         """Record a store's reply. Large probes that were lost along with small ones say nothing about packet size."""
+        self._answered.add(reply.path.store)
         if reply.path.store not in self._deps.outside_pair:
             self.replied_at = self._deps.clock()
         if self._unanswered.pop(reply.path, 0) > 1 and not reply.path.large:
             self._unanswered.pop(reply.path._replace(large=True), None)
+
+    def list_unheard_servers(self) -> set[str]:
+        """Return the other servers whose store has not replied since this guard started."""
+        return {store for store, _ in self._deps.sockets.paths()} - self._answered - {*self._deps.witnesses}
 
     def _is_path_lost(self, path: NetworkPath) -> bool:
         return self._unanswered[path] >= LOSS_THRESHOLD and not (

@@ -171,6 +171,8 @@ class LeaseHolder:
         self.history = GuardHistory()
         self.instances = FarmInstances()
         self.unprobed: frozenset[str] = frozenset()  # another machine may have their addresses
+        self.is_start_withheld: Callable[[str], bool] = lambda group: False
+        """Returns whether a granted group must not start yet, because a machine without hasys may be running it."""
         self.contested: frozenset[str] = frozenset()  # may run on a clone, so only an operator starts them
 
     # ------------------------------------------------------------------ Changes of the policy
@@ -609,6 +611,8 @@ class LeaseHolder:
             return []
         if group in self.contested and held.permitted_version is None and held.override is None:
             return []
+        if held.permitted_version is None and now < self._lease.until and self.is_start_withheld(group):
+            return []  # The next grant tries again.
         if not (plan.version == held.version if held.override is None else now >= held.override.not_before):
             return []
         uses_tokens = HoldBasis.TOKEN in self.rules and held.right is not HoldBasis.OVERRIDE

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 import pytest
 
 from hasys.config.policy_mode import TOKENS
-from hasys.guard.clone_detection import AddressClaim
-from hasys.guard.fence_plan_entries import Address
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
@@ -17,26 +14,12 @@ from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.node.recovery.quorum_override import _explain_fault
 from tests.proofs import proves
 from tests.support.guard.fakes import KEY, TIMING, GuardHarness
+from tests.support.guard.probers import OTHER_MAC, FakeProber
 from tests.support.guard.token_harness import APP, IP, PLAN, DeferredWriter, TokenHarness
 from tests.support.messages import has_message
 
-OWN, PEER, OTHER_MAC = "10.77.0.1", "10.77.0.2", "02:00:00:00:00:09"
+OWN, PEER = "10.77.0.1", "10.77.0.2"
 WAIT_SECONDS = (ISOLATION_TTLS + 1) * TIMING.ttl
-
-
-class FakeProber:
-    """A network in which one other machine answers for the addresses in ``answered``."""
-
-    def __init__(self, answered: Collection[str]) -> None:
-        self.answered = answered
-        self.probes = 0
-
-    def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
-        return dict.fromkeys(addresses, "eth0")
-
-    def exchange(self, targets: Collection[Address]) -> list[AddressClaim]:
-        self.probes += 1
-        return [AddressClaim(target.address, OTHER_MAC) for target in targets if target.address in self.answered]
 
 
 class BootedNode(TokenHarness):
