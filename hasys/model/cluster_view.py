@@ -561,7 +561,9 @@ class ClusterView:
     awaited_members: tuple[str, ...] = ()
     """The members at other sites that must respond before a group that could also run there may start."""
     awaited_survivor: str = ""
-    """Another member that has continued alone, and because of which no group may start."""
+    """Another member that has continued alone, and because of which no further group may start."""
+    served_groups: frozenset[str] = frozenset()
+    """The groups that may run nevertheless, because they ran on this side before it met that member."""
     has_competitor: bool = False
     """Whether that member, or a competing site, is reachable."""
     is_only_voter: bool = False

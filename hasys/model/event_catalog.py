@@ -413,6 +413,12 @@ _REASONS = (
         advice="Repair or replace the other members. Start them only while they can reach this node.",
     ),
     EventReason(
+        "RecoveryContested", C, "{survivor} has continued alone, but may lack writes of {node}; run 'hasys recover'",
+        meaning="An operator ran `hasys recover` on another server. This node has served without that server, or the "
+        "groups never started there. Each side keeps its data and the groups that it runs. Nothing is replicated.",
+        advice="Run `hasys recover` on either server. It shows the time of each side's data, and how to choose one.",
+    ),
+    EventReason(
         "PeerReplaced", N, "{node} is replaced by a new machine at {address}; its previous keys are revoked",
         meaning="An operator ran `hasys node replace` on the surviving node of a two-node cluster.",
     ),

@@ -114,14 +114,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
     """Return why the group may be running at another site or on another survivor, or ""."""
     view, group = builder.view, builder.groups[name]
-    if view.awaited_survivor and view.has_competitor:
+    survivor = "" if name in view.served_groups else view.awaited_survivor
+    if survivor and view.has_competitor:
         return msg(
             "placement.competing_survivor",
-            "{node} has continued alone too; run 'hasys cluster site yield NODE' for the server whose writes go to "
-            "the quarantine",
-            node=view.awaited_survivor,
+            "{node} has continued alone too; run 'hasys recover' to choose the server whose data to keep",
+            node=survivor,
         )
-    if not view.awaited_survivor and (
+    if not survivor and (
         not view.awaited_members
         or len(
             {builder.nodes[candidate.node].site for candidate in group.candidates if candidate.node in builder.nodes}
@@ -132,7 +132,7 @@ def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
     return msg(
         "placement.remote_takeover_possible",
         "{names} may have taken over and cannot be reached; if there was no takeover, run 'hasys cluster site confirm'",
-        names=", ".join(filter(None, (view.awaited_survivor, *view.awaited_members))),
+        names=", ".join(filter(None, (survivor, *view.awaited_members))),
     )
 
 

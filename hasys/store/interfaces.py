@@ -31,6 +31,23 @@ class StateMachine(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceClaim:
+    """What this node has done with replicated data in its cluster generation (:mod:`hasys.store.service_record`)."""
+
+    has_served: bool = False
+    served_without_peer: bool = False
+    """Whether it has served after a start of its store without hearing the member in question."""
+    holds_data: bool = False
+    """Whether one of the groups in ``held`` has replicated data."""
+    is_unused: bool = False
+    """Whether it has a replica that counts as complete, but has never served."""
+    held: Mapping[str, int] = field(default_factory=dict)
+    """The epoch of each group, with or without data, that it has been allowed to run in the last seconds."""
+    data_time: int = 0
+    """The last time at which one of its replicas was known to be current, in Unix seconds, or 0."""
+
+
+@dataclass(frozen=True, slots=True)
 class EngineCallbacks:
     """The calls from an engine to the other components of its process. The defaults suit an engine without them."""
 
@@ -50,6 +67,10 @@ class EngineCallbacks:
     """Returns all members, including those without a store. It is called from other threads."""
     may_promote: Callable[[str], bool] = lambda name: True
     """Returns whether a member that has caught up may begin to vote. Only Raft uses it: etcd has no two-node policy."""
+    get_service_claim: Callable[[str], ServiceClaim] = lambda peer: ServiceClaim()
+    """Returns what this node has served, as far as it concerns the given member. Only Raft uses it."""
+    has_data: Callable[[str], bool] = lambda group: True
+    """Returns whether a group may have replicated data. Only Raft uses it."""
     is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False
     """Returns whether the leader has a failed link, unlike this member, and has no other member on its side.
 
@@ -105,7 +126,11 @@ class EngineStatus:
     One of those members may have taken over while all members at this site were down.
     """
     awaited_survivor: str = ""
-    """Another survivor, because of which no group may start (:mod:`hasys.store.raft.competing_survivors`), or ""."""
+    """Another survivor, which keeps groups from starting (:mod:`hasys.store.raft.competing_survivors`), or ""."""
+    served_groups: frozenset[str] = frozenset()
+    """The groups that may run nevertheless, because they ran on this side before it met that survivor."""
+    data_times: Mapping[str, int] = field(default_factory=dict)
+    """For this member and a competing survivor, the ``ServiceClaim.data_time``. Empty without such a competitor."""
     generation: int = 0
     """The number of restores and site takeovers that led to this log."""
     competitor: str = ""

@@ -25,7 +25,7 @@ from hasys.api.server.what_if_service import WhatIfService
 from hasys.config import ARBITER, GATEWAY, NodeConfig, reloading
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.lease.policy_change import PolicyRecord
-from hasys.lease.wire import DISK_FAILURE_PREFIX
+from hasys.lease.wire import DISK_FAILURE_PREFIX, KeepAlive
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import join_texts, msg
@@ -33,7 +33,7 @@ from hasys.model.errors import HasysError
 from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.model.timing import Timing, format_seconds
 from hasys.portable import IS_WINDOWS, server
-from hasys.store import cluster_and_node_object_updates, cluster_policy, peer_replacement, stand_in
+from hasys.store import cluster_and_node_object_updates, cluster_policy, left_behind, peer_replacement, stand_in
 from hasys.store.cluster_policy import current_record
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
@@ -46,9 +46,10 @@ from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.own_link_failure_detection import is_isolated_by_own_link_failure
 from hasys.store.leader.policy_change_controller import PolicyChangeController
 from hasys.store.log.file_operations import LogDirectory
-from hasys.store.log.shutdown_reasons import DiskFailed, NodeReplaced, TakeOverAsSite, YieldToSite
+from hasys.store.log.shutdown_reasons import CompeteWithSurvivor, DiskFailed, NodeReplaced, TakeOverAsSite, YieldToSite
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.raft.engine import RaftEngine
+from hasys.store.service_record import ServiceRecorder
 from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites import generations
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
@@ -88,6 +89,7 @@ class Store:
         is_shared = shared_ports is not None
         self.machine = ClusterStateMachine(pack_events=is_shared)
         self._timing, _ = cluster_and_node_object_updates.current_timing(config, self.machine)
+        self._service = ServiceRecorder(config, self.machine, asyncio.get_running_loop().time)
         self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks(), shared_ports)
         self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
         self.leases = LeaseServer(
@@ -134,8 +136,8 @@ class Store:
         if isinstance(self.engine, RaftEngine):
             self.machine.subscribe(SnapshotScheduler(self.machine, self.engine.request_snapshot).on_change)
             self.leases.grantor.is_store_ready = lambda node: node in self.engine.live_voters()
-            self.leases.admit_guard = self.engine.admit_guard
-            self.assigned.get_awaited_survivor = self.engine.awaited_survivor
+            self.leases.admit_guard = partial(self._admit_guard, self.engine)
+            self.assigned.get_survivor_wait = self.engine.survivor_wait
             self.api.may_compete = self.engine.may_compete
         self.leases.on_change(self._on_lease_change)
 
@@ -143,8 +145,14 @@ class Store:
         """Return the long-running tasks, by the name used in logs and errors."""
         disk = WitnessDisk(self.config, self.machine, is_shared=self._shared_ports is not None)
         can_take_over = self.config.etcd is None and self._shared_ports is None
+        recorders: dict[str, Callable[[], Awaitable[None]]] = {}
+        if isinstance(self.engine, RaftEngine) and self.config.me.runs_groups:
+            recorders["service"] = partial(
+                self._service.run, self.engine, self.assigned, lambda: self.directory.members
+            )
         return {
             "consensus": self.engine.run,
+            **recorders,
             "leases": lambda: self.leases.run(self._shared_ports),
             "API": self.api.run,
             "controllers": self.controllers.run,
@@ -191,6 +199,8 @@ class Store:
             has_successor=lambda: bool(machine.next_generation_starter),
             get_all_members=lambda: self.directory.members,
             may_promote=self._may_vote,
+            get_service_claim=lambda peer: self._service.claim_against(peer, self._generation_id()),
+            has_data=self._service.has_data,
             is_leader_stranded=lambda leader, unreachable: is_isolated_by_own_link_failure(
                 machine, leader, config.name, unreachable
             ),
@@ -199,6 +209,13 @@ class Store:
     @property
     def _policy(self) -> PolicyRecord:
         return cluster_policy.current_record(self.machine, self.config)
+
+    def _generation_id(self) -> int | None:
+        return self.engine.generation_id() if isinstance(self.engine, RaftEngine) else None
+
+    def _admit_guard(self, engine: RaftEngine, keepalive: KeepAlive) -> bool:
+        self._service.on_keepalive(keepalive)
+        return engine.admit_guard(keepalive)
 
     def _may_vote(self, learner: str) -> bool:
         record, node = self._policy, self.machine.node(learner)
@@ -387,8 +404,10 @@ def report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
     """Report the errors to the log, to the guard and to the next process of this store."""
     for error in failed:
         log.critical("%s", error)
-        if isinstance(error, YieldToSite):
-            generations.schedule_yield(LogDirectory(config.data_dir), error.members, to_survivor=error.to_survivor)
+        is_competing = isinstance(error, CompeteWithSurvivor) and left_behind.schedule_competition(config, error)
+        if isinstance(error, YieldToSite | CompeteWithSurvivor) and not is_competing:
+            to_survivor = isinstance(error, CompeteWithSurvivor) or error.to_survivor
+            generations.schedule_yield(LogDirectory(config.data_dir), error.members, to_survivor=to_survivor)
             TakeoverCheck(config.takeover_check_file).delete_record()
         if isinstance(error, NodeReplaced):
             records.write(config.replaced_marker, b"")

@@ -67,6 +67,8 @@ class Survivor:
     """The groups with which the other of two nodes has continued alone, as the arbiter or its heartbeats showed."""
     standalone: frozenset[str] = frozenset()
     """The groups that ran here without hasys, and whose data the operator has chosen over that of every other node."""
+    competitor: str = ""
+    """The survivor that has left this node behind, if that and not a confirmation is the reason to continue alone."""
 
     @property
     def may_lack_changes(self) -> bool:
@@ -101,7 +103,10 @@ class Survivor:
         name, previous = self.config.name, self.membership
         rank = previous.names.index(name)
         term, index = first_term_after(term, rank), index + (1 + rank) * RECOVERY_JUMP
-        event = cluster_event("ContinuedAlone", node=name, names=", ".join(sorted(self.absent)))
+        if self.competitor:
+            event = cluster_event("RecoveryContested", node=name, survivor=self.competitor)
+        else:
+            event = cluster_event("ContinuedAlone", node=name, names=", ".join(sorted(self.absent)))
         event.actor = actor
         command = store_pb2.Command(id=secrets.token_hex(8), actor=actor, time=now())
         command.mutations.add(record=event)

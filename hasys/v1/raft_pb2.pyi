@@ -37,6 +37,9 @@ class Hello(_message.Message):
     SERVES_FIELD_NUMBER: _builtins.int
     LEVEL_FIELD_NUMBER: _builtins.int
     SURVIVOR_TERM_FIELD_NUMBER: _builtins.int
+    SERVED_ALONE_FIELD_NUMBER: _builtins.int
+    NEVER_SERVED_FIELD_NUMBER: _builtins.int
+    DATA_TIME_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     name: _builtins.str
     network: _builtins.int
@@ -57,6 +60,12 @@ class Hello(_message.Message):
     """The sender's feature level. See hasys/model/cluster_level.py. 0 means 1."""
     survivor_term: _builtins.int
     """The Membership.survivor_term of the sender's generation, if that has left the receiver behind. Otherwise 0."""
+    served_alone: _builtins.bool
+    """The sender may have writes that the receiver lacks, and does not give up its log for the receiver's generation."""
+    never_served: _builtins.bool
+    """The sender is a survivor that has taken replicated data over, but has never served it in this generation."""
+    data_time: _builtins.int
+    """The time of the sender's newest data by its own clock, in Unix seconds, or 0."""
     def __init__(
         self,
         *,
@@ -71,10 +80,13 @@ class Hello(_message.Message):
         serves: _builtins.bool = ...,
         level: _builtins.int = ...,
         survivor_term: _builtins.int = ...,
+        served_alone: _builtins.bool = ...,
+        never_served: _builtins.bool = ...,
+        data_time: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blank", b"blank", "cluster_id", b"cluster_id", "history", b"history", "level", b"level", "name", b"name", "network", b"network", "number", b"number", "process", b"process", "protocol", b"protocol", "serves", b"serves", "survivor_term", b"survivor_term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blank", b"blank", "cluster_id", b"cluster_id", "data_time", b"data_time", "history", b"history", "level", b"level", "name", b"name", "network", b"network", "never_served", b"never_served", "number", b"number", "process", b"process", "protocol", b"protocol", "served_alone", b"served_alone", "serves", b"serves", "survivor_term", b"survivor_term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -95,7 +107,9 @@ class Refusal(_message.Message):
     """The dialer has a member's name, but its certificate is from a CA that has been replaced."""
     @_builtins.property
     def survivor(self) -> Global___Hello:
-        """The acceptor's own greeting, if its cluster generation has left the dialer behind."""
+        """The acceptor's own greeting, if its cluster generation has left the dialer behind, or if it competes with the
+        dialer's generation.
+        """
 
     def __init__(
         self,

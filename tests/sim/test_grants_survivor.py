@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,6 +18,8 @@ from hasys.lease.grantor import Grantor
 from hasys.lease.leader_view_of_guards import LeadershipProof
 from hasys.lease.policy_change import TOKENS_MODE, PolicyRecord
 from hasys.lease.wire import Grant, KeepAlive
+from hasys.store.log.membership import Membership
+from hasys.store.raft.competing_survivors import CompetingSurvivors, first_term_after
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.gateway_scenario import GatewayScenario
 from tests.sim.grants.state import Assign, ConfirmFenced, WithdrawConfirmation
@@ -189,6 +192,57 @@ def test_node_that_has_missed_a_new_witness_is_not_armed() -> None:
     assert pair.machines["n1"].guard.holder.is_disarmed
     pair.cut_link()
     pair.assert_stays_active("n2", 12.0)
+
+
+class CarefulOnlyVoter(OnlyVoter):
+    """An only voter that asks the real rules whether to answer a guard, and whether to grant a group."""
+
+    survivors: CompetingSurvivors | None = None
+
+    def on_keepalive(self, message: KeepAlive) -> None:
+        if self.survivors is None:
+            membership = Membership((), survivor_term=first_term_after(0, 1), left_behind=frozenset({"n1"}))
+            state: Any = SimpleNamespace(name="n2", now=0.0, membership=membership)
+            self.survivors = CompetingSurvivors(state, state, 15.0)
+        if self.survivors.admit_guard(message, has_joined=message.node == "n2"):
+            super().on_keepalive(message)
+        elif not self.survivors.wait.groups:
+            self.state = replace(self.state, groups={})
+
+
+def boot_abandoned_survivor(policy: str, store: type[Store]) -> None:
+    """Let n1 serve alone, and boot n2, whose log says that n1 is off."""
+    pair = start(policy)
+    pair.set_power("n2", on=False)
+    pair.machines["n1"].guard.holder.claim_table.set_standalone("web", True)
+    pair.assert_stays_active("n1", 7.0)
+    pair.components.store, disk = store, pair.machines["n2"].disk
+    disk.term += 1000
+    commands = ConfirmFenced("n1", ""), Assign("web", 1, "n2", True, above=1000)
+    disk.log = (*disk.log, *((disk.term, command) for command in commands))
+    pair.stores["n1"].stop()
+    pair.set_power("n2", on=True)
+    pair.assert_stays_active("n1", 12.0)
+
+
+@POLICIES
+def test_survivor_that_boots_beside_a_serving_node_leaves_it_alone(policy: str) -> None:
+    boot_abandoned_survivor(policy, CarefulOnlyVoter)
+    with pytest.raises((Violation, AssertionError)):
+        boot_abandoned_survivor(policy, OnlyVoter)
+
+
+@POLICIES
+def test_withheld_start_is_only_postponed(policy: str) -> None:
+    pair = start(policy)
+    holder = pair.machines["n2"].guard.holder
+    holder.is_start_withheld = lambda group: True
+    pair.move("n2")
+    assert pair.active_after(6.0) is None
+    holder.is_start_withheld = lambda group: False
+    assert pair.active_after(3.0) == "n2"
+    holder.is_start_withheld = lambda group: True
+    pair.assert_stays_active("n2", 3.0)
 
 
 def stop_on_n1_without_a_leader(policy: str, seed: int = 0) -> Any:

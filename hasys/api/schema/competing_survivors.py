@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.coded_messages import msg
+from hasys.model.data_restore import describe_time
+from hasys.model.progress import format_time_left
 from hasys.v1 import api_pb2 as api
+
+_SECONDS_PER_DAY = 86400
 
 
 def describe_competing_survivors(status: api.StatusResponse) -> str:
@@ -13,8 +18,32 @@ def describe_competing_survivors(status: api.StatusResponse) -> str:
         return ""
     return msg(
         "survivor.competing",
-        "{leader} and {node} have each continued alone; run 'hasys cluster site yield NODE' for the one whose writes "
-        "go to the quarantine",
+        "{leader} and {node} have each continued alone, so nothing is replicated; run 'hasys recover' to choose the "
+        "one whose data to keep",
         leader=cluster.leader,
         node=cluster.rival,
+    )
+
+
+def describe_data_times(status: api.StatusResponse) -> list[str]:
+    """Return a line about the age of the data on each of the two servers."""
+    cluster = status.cluster
+    return [
+        describe_data_time(node, cluster.data_times[node].seconds if node in cluster.data_times else 0)
+        for node in sorted((cluster.leader, cluster.rival))
+    ]
+
+
+def describe_data_time(node: str, unix_time: int) -> str:
+    """Describe the last time at which the data on a node was known to be current. 0 means that there is no record."""
+    if not unix_time:
+        return msg("survivor.no_data_time", "The age of the data on {node} is unknown.", node=node)
+    age = max(0, now().seconds - unix_time)
+    days = age // _SECONDS_PER_DAY
+    return msg(
+        "survivor.data_time",
+        "The data on {node} is from {time} by its clock, {age} ago.",
+        node=node,
+        time=describe_time(unix_time),
+        age=msg("survivor.age_days", "{count} days", count=days) if days > 1 else format_time_left(age),
     )

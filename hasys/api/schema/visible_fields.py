@@ -97,7 +97,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
                              by_group="gone_groups"),
     "ClusterView": Fields(
         "name leader term quorum voters profile failover_bound time policy commits role silent home rival heir behind "
-        "member detection detection_time arbiter unfinished_commands absent_voter",
+        "member detection detection_time arbiter unfinished_commands absent_voter data_times",
         shared_text="policy_change last_node",
     ),
     "CommitView": Fields("count median p90 p99 longest"),

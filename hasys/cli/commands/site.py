@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.competing_survivors import describe_competing_survivors
+from hasys.api.schema.competing_survivors import describe_competing_survivors, describe_data_times
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, require_context_path
 from hasys.cli.commands.site_checklist import checklist
@@ -156,6 +156,8 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     )
     if describe_competing_survivors(status):
         site_name = site
+        for line in describe_data_times(status):
+            echo(line, err=True)
         echo(
             msg(
                 "cli_site.survivor_yield_plan",

@@ -14,6 +14,7 @@ from hasys.api.schema.post_lease_stop_time import TIMED_KINDS, can_outlive_lease
 from hasys.api.schema.protobuf_time_conversion import seconds, timing_of
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.model.farm_bucket_sets import from_hex
+from hasys.store.raft.awaited_survivor_file import Wait
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
@@ -46,9 +47,9 @@ class AssignmentCache:
         self._get_awaited = get_awaited
         self._awaited: Sequence[str] = ()
         """The result of ``get_awaited`` at the last full rebuild."""
-        self.get_awaited_survivor: Callable[[], str] = str
-        """Returns the competing survivor because of which no node may hold any group, or ""."""
-        self._awaited_survivor = ""
+        self.get_survivor_wait: Callable[[], Wait] = Wait
+        """Returns the competing survivors, and the only groups that a node may hold while there are any."""
+        self._survivor_wait = Wait()
         self._assignments = Assignments({})
         self._stale: set[str] | None = None
         """The groups that must be read again. None means all groups."""
@@ -62,7 +63,7 @@ class AssignmentCache:
 
     def __call__(self) -> Assignments:
         """Return the current assignments. The same object is returned until something changes."""
-        if self._stale is None or self.get_awaited_survivor() != self._awaited_survivor:
+        if self._stale is None or self.get_survivor_wait() != self._survivor_wait:
             self._rebuild_all()
         elif self._stale:
             self._rebuild_stale_groups(self._stale)
@@ -112,7 +113,7 @@ class AssignmentCache:
         nodes = {obj.node.metadata.name: obj.node for obj in self._machine.list("Node")}
         self._node_inputs = {name: _assignment_inputs(node) for name, node in nodes.items()}
         self._linger_times.clear()
-        self._awaited, self._awaited_survivor = self._get_awaited(), self.get_awaited_survivor()
+        self._awaited, self._survivor_wait = self._get_awaited(), self.get_survivor_wait()
         groups = [obj.group.metadata.name for obj in self._machine.list("Group")]
         for deleted in self._overruns.keys() - set(groups):
             del self._overruns[deleted]
@@ -139,7 +140,8 @@ class AssignmentCache:
         group = self._machine.group(name)
         if group is None:
             self._overruns.pop(name, None)
-        if group is None or self._machine.next_generation_starter or self._awaited_survivor:
+        is_withheld = self._survivor_wait.survivors and name not in self._survivor_wait.groups
+        if group is None or self._machine.next_generation_starter or is_withheld:
             return None
         sites = {self._site_of(node.name) for node in group.spec.nodes} if self._awaited else ()
         return self._build_assignment(group) if len(sites) < 2 else None

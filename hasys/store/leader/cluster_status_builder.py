@@ -187,6 +187,7 @@ class StatusBuilder:
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
             home=self._machine.primary_site,
             rival=status.competitor,
+            data_times={name: Timestamp(seconds=at) for name, at in status.data_times.items() if at},
             heir=self._machine.next_generation_starter,
             behind=max(status.generations_behind, self._machine.generations_behind),
             unfinished_commands=records_to_show(cluster, self._machine.list) if cluster else (),

@@ -127,6 +127,7 @@ class ViewBuilder:
             operations=self._pending_operations(now),
             awaited_members=status.awaited_remote,
             awaited_survivor=status.awaited_survivor,
+            served_groups=status.served_groups,
             has_competitor=bool(status.competitor),
             is_only_voter=len(status.voters) == 1,
         )

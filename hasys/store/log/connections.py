@@ -98,10 +98,10 @@ class RetiredCa(PeerRejected):
 
 
 class LeftBehind(PeerRejected):
-    """The accepting member has continued without the one that dialed. ``hello`` describes the accepting member."""
+    """One of the two members has continued without the other. ``hello`` describes the accepting member."""
 
     def __init__(self, hello: pb.Hello) -> None:
-        super().__init__(f"{hello.name} is in a cluster generation that a survivor started without the dialing member")
+        super().__init__(f"{hello.name} is in another cluster generation, because a survivor has continued alone")
         self.hello = hello
 
 

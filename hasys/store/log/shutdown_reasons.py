@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.store.log.membership import Membership
@@ -30,6 +32,21 @@ class YieldToSite(HasysError):
             )
         )
         self.members, self.to_survivor = members, to_survivor
+
+
+class CompeteWithSurvivor(HasysError):
+    """A survivor has left this member behind, but may lack its writes (:mod:`hasys.store.left_behind`)."""
+
+    def __init__(self, survivor: str, members: Membership, held: Mapping[str, int], *, has_writes: bool) -> None:
+        """Without ``has_writes``, it depends on whether one of the groups in ``held`` has already started."""
+        super().__init__(
+            msg(
+                "store_process.competing",
+                "{node} has continued alone, but this member may have newer data; its store restarts",
+                node=survivor,
+            )
+        )
+        self.survivor, self.members, self.held, self.has_writes = survivor, members, held, has_writes
 
 
 class NodeReplaced(HasysError):

@@ -20,6 +20,7 @@ from hasys.api.join.certificate_channel import ChannelServer
 from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
 from hasys.model import key_generation
+from hasys.store.interfaces import ServiceClaim
 from hasys.store.log import connections
 from hasys.store.log.former_members import RetiredCaRefuser
 from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
@@ -68,6 +69,7 @@ class TransportCallbacks:
     """Returns the number of the local log's cluster generation."""
     get_survivor_term: Callable[[str], int] = lambda peer: 0
     """Returns ``Membership.survivor_term_for`` of the local log."""
+    get_service_claim: Callable[[str], ServiceClaim] = lambda peer: ServiceClaim()
     is_serving: Callable[[], bool] = lambda: True
     """Returns whether there is a leader that may let groups run."""
     on_other_generation: Callable[[str, pb.Hello], None] = lambda peer, hello: None
@@ -253,9 +255,15 @@ class Transport:
         """Reject a peer whose log is of another cluster generation, because the two logs would overwrite each other."""
         generation_id, is_blank = self._callbacks.get_log_identity()
         if not is_blank and not hello.blank and generation_id != hello.history:
+            own = self._build_hello(hello.name, hello.network)
+            if hello.survivor_term and own.served_alone and not own.survivor_term:
+                # This store is about to restart. Only a refusal of its own dial proves that the survivor knows why.
+                for path in self.peers[hello.name].paths:
+                    path.redial.set()
+                raise connections.LeftBehind(own)
             self._callbacks.on_other_generation(hello.name, hello)
-            if self._callbacks.get_survivor_term(hello.name):  # It must learn that before it can elect a leader.
-                raise connections.LeftBehind(self._build_hello(hello.name, hello.network))
+            if own.survivor_term:  # It must learn that before it can elect a leader.
+                raise connections.LeftBehind(own)
             raise connections.PeerRejected(
                 f"{hello.name} and this member have logs of different cluster generations; if another site "
                 "has taken over, see 'hasys cluster site yield'; if one log predates a restore, stop that "
@@ -345,6 +353,7 @@ class Transport:
 
     def _build_hello(self, peer: str, network: int) -> pb.Hello:
         generation_id, is_blank = self._callbacks.get_log_identity()
+        claim = self._callbacks.get_service_claim(peer)
         return pb.Hello(
             cluster_id=self._config.cluster_id,
             name=self._config.name,
@@ -357,6 +366,9 @@ class Transport:
             number=self._callbacks.get_generation(),
             serves=self._callbacks.is_serving(),
             survivor_term=self._callbacks.get_survivor_term(peer),
+            served_alone=claim.served_without_peer or claim.holds_data,
+            never_served=claim.is_unused,
+            data_time=claim.data_time,
         )
 
     async def _dial(self, peer: Peer, path: PeerPath, sender: connections.Sender) -> bool:

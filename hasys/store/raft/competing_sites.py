@@ -158,10 +158,9 @@ class CompetingSites:
             )
         awaited = self.awaited_members()
         self.record_no_takeover()
-        if survivor := self.survivors.awaited:
+        for survivor in (survivors := sorted(self.survivors.wait.survivors)):
             self.survivors.forget(survivor)
-            return (*awaited, survivor)
-        return awaited
+        return (*awaited, *survivors)
 
     # ------------------------------------------------------------ contact with a competing site
     def is_serving(self) -> bool:
@@ -180,7 +179,7 @@ class CompetingSites:
         site has taken over, while it still replicates the lost site's log.
         """
         past_grace = self._state.now >= self._started_at + STARTUP_GRACE_SECONDS
-        if hello.survivor_term and self.survivors.on_survivor(peer, hello, is_past_grace=past_grace):
+        if self.survivors.on_other_generation(peer, hello, is_past_grace=past_grace):
             return True
         me, other = self._state.membership.get(self._state.name), self._state.membership.get(peer)
         if me is None or other is None or (me.site == other.site and me.is_voter and not self.has_successor()):

@@ -1,13 +1,19 @@
 """Decide who gives up its log when a member meets a generation that a survivor started without it.
 
 Two survivors compete if each has left the other behind. Neither log shows which confirmation came later, and the one
-that serves may merely have booted first. It keeps serving, the other starts nothing, and an operator chooses. See
+that serves may merely have booted first. Each keeps the groups that it runs and starts no other, and an operator
+chooses. A member that has served without a survivor competes in the same way (:mod:`hasys.store.left_behind`). See
 docs/development/decisions/0077-survivor.md.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from hasys.lease.wire import KeepAlive
+from hasys.model.farm_names import farm_of, is_instance
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.store.raft.awaited_survivor_file import Wait
 from hasys.store.raft.elections import NEVER, Elections
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
@@ -26,35 +32,52 @@ def _rank_of(term: int) -> int:
     return term % RECOVERY_JUMP // TERMS_PER_MEMBER - 1
 
 
+def list_held_groups(keepalive: KeepAlive) -> dict[str, int]:
+    """Return the epoch of each group that the guard lets run, by any right."""
+    return dict(keepalive.held) | {group: epoch for group, epoch, _ in keepalive.overrides}
+
+
 class CompetingSurvivors:
-    """This member's knowledge of another survivor, which counts as present for ``timeout`` seconds after a contact."""
+    """This member's knowledge of other survivors. Each counts as present for ``timeout`` seconds after a contact."""
 
     def __init__(self, state: RaftState, elections: Elections, timeout: float) -> None:
         self._state, self._elections, self._timeout = state, elections, timeout
-        self._name, self._seen_at = "", NEVER
+        self._seen_at: dict[str, float] = {}
+        self.data_times: dict[str, int] = {}
+        """The ``Hello.data_time`` of each competitor."""
+        self.has_data: Callable[[str], bool] = lambda group: True
+        """Returns whether a group has replicated data."""
         self._reporters: set[str] = set()
         self._joined: set[str] = set()
-        self._has_served = False
-        """Whether a node has held a group since this process started."""
+        self._served: frozenset[str] = frozenset()
+        """The groups that a node of this side has held since this machine booted, as far as this process knows."""
+        self._served_before_boot: frozenset[str] = frozenset()
+        """These may start until a competitor is seen again, because it may have been told to start them since."""
+        self._is_restored = False
 
     @property
     def present(self) -> str:
-        """The competing survivor if it has connected recently, or ""."""
-        return self._name if self._state.now - self._seen_at < self._timeout else ""
+        """A competing survivor that has connected recently, or ""."""
+        return min((name for name, at in self._seen_at.items() if self._state.now - at < self._timeout), default="")
 
     @property
-    def awaited(self) -> str:
-        """The survivor because of which no group may start here, or "". A failed link does not end this."""
-        return "" if self._has_served or self._name not in self._state.membership.left_behind else self._name
+    def wait(self) -> Wait:
+        """The survivors because of which no further group may start here. A failed link does not end this."""
+        if not (survivors := self._state.membership.left_behind.intersection(self._seen_at)):
+            return Wait()
+        return Wait(survivors, self._served | self._served_before_boot)
 
-    def restore(self, peer: str) -> None:
-        """Continue to await the survivor that the previous store process awaited."""
-        self._name = peer
+    def restore(self, wait: Wait, *, is_same_boot: bool) -> None:
+        """Continue the wait of the previous store process."""
+        self._seen_at, self._is_restored = dict.fromkeys(wait.survivors, NEVER), bool(wait.survivors)
+        if is_same_boot:
+            self._served = wait.groups
+        else:
+            self._served_before_boot = wait.groups
 
     def forget(self, peer: str) -> None:
         """Record that a peer does not compete, because it has given up its log or is confirmed to be off."""
-        if peer == self._name:
-            self._name = ""
+        self._seen_at.pop(peer, None)
 
     def on_message(self, peer: str) -> None:
         """Record that the peer's store belongs to this generation."""
@@ -65,28 +88,43 @@ class CompetingSurvivors:
         """Return whether the node was left behind, and its store has not shown yet that it has given up its log."""
         return node in self._state.membership.left_behind and node not in self._joined
 
-    def on_survivor(self, peer: str, hello: pb.Hello, *, is_past_grace: bool) -> bool:
-        """Record a peer that has left this member behind, and return whether this member must give up its log."""
+    def on_other_generation(self, peer: str, hello: pb.Hello, *, is_past_grace: bool) -> bool:
+        """Record a peer of another generation, and return whether it is a survivor that has superseded this log."""
         own, name = self._state.membership, self._state.name
-        has_leader = self._elections.has_live_leader()
         if own.survivor_term_for(name, peer):
-            self._name, self._seen_at = peer, self._state.now
-            self._joined.discard(peer)
+            if hello.survivor_term or hello.served_alone:
+                self._record_competitor(peer)
+                self.data_times[peer] = hello.data_time
             return False
-        return hello.number > own.generation or (name in own.left_behind and is_past_grace and not has_leader)
+        is_orphaned = name in own.left_behind and is_past_grace and not self._elections.has_live_leader()
+        return bool(hello.survivor_term) and (hello.number > own.generation or is_orphaned)
 
-    def admit_guard(self, node: str, term: int, *, is_holding: bool, has_joined: bool) -> bool:
-        """Record the report of a guard whose last leader had ``term``, and return whether to answer it.
+    def _record_competitor(self, peer: str) -> None:
+        self._seen_at[peer], self._served_before_boot = self._state.now, frozenset()
+        self._joined.discard(peer)
 
-        An answer to the guard of a competing survivor would revoke its groups. ``has_joined`` means that the node's
-        store is connected to this one.
+    def admit_guard(self, keepalive: KeepAlive, *, has_joined: bool) -> bool:
+        """Record the report of a guard, and return whether to answer it.
+
+        An answer to the guard of a competitor would revoke its groups. ``has_joined`` means that the node's store is
+        connected to this one.
         """
-        own = self._state.membership
+        own, node, held = self._state.membership, keepalive.node, list_held_groups(keepalive)
         if node in own.left_behind and not has_joined:
+            term = keepalive.confirmed[0] if keepalive.confirmed else 0
             is_recent = term // RECOVERY_JUMP >= own.survivor_term // RECOVERY_JUMP
-            return node != self.present and not (is_recent and _rank_of(term) not in (-1, _rank_of(own.survivor_term)))
-        # A group that was granted just before the other survivor appeared is being revoked, and does not count.
-        self._has_served |= is_holding and not (self.awaited and node in self._reporters)
+            is_other_survivor = is_recent and _rank_of(term) not in (-1, _rank_of(own.survivor_term))
+            # Its keep-alives can arrive long before the greeting of its store.
+            if not is_recent and node not in self._joined and any(map(self.has_data, held)):
+                self._record_competitor(node)
+            return not is_other_survivor and self._state.now - self._seen_at.get(node, NEVER) >= self._timeout
+        groups, wait = {*held, *keepalive.frozen}, self.wait
+        if wait.survivors and node in self._reporters:
+            groups &= wait.groups  # Any other was granted just before the competitor appeared, and is being revoked.
+        elif wait.survivors and self._is_restored:
+            groups &= wait.groups | held.keys()  # Any other had been frozen before the meeting.
+        if not groups <= self._served:
+            self._served |= groups | {farm_of(group) for group in groups if is_instance(group)}
         self._reporters.add(node)
         return True
 

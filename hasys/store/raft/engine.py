@@ -27,6 +27,7 @@ from hasys.store.interfaces import (
     EngineCallbacks,
     EngineStatus,
     LeadershipProof,
+    ServiceClaim,
     StateMachine,
 )
 from hasys.store.leader.guard_reachability import merge_faults
@@ -35,15 +36,16 @@ from hasys.store.log.event_callbacks import Listeners, wait_for_call
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, StartupInfo
 from hasys.store.log.proposals import ProposalQueue
-from hasys.store.log.shutdown_reasons import DiskFailed, YieldToSite
+from hasys.store.log.shutdown_reasons import CompeteWithSurvivor, DiskFailed, YieldToSite
 from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft import awaited_survivor_file
+from hasys.store.raft.awaited_survivor_file import Wait
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import JOURNAL_FILE, OpenedJournal, WriteJob, open_journal
 from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
-from hasys.util import damage_notices
+from hasys.util import damage_notices, records
 from hasys.v1 import raft_pb2 as pb
 
 _Result = TypeVar("_Result")
@@ -101,7 +103,7 @@ class RaftEngine:
         self._on_written: Listeners[[]] = Listeners()
         self._notified_state: tuple[object, ...] = ()
         self._notified_index = 0
-        self._saved_survivor = ""
+        self._saved_wait = Wait()
         self._missing_voters: tuple[str, ...] = ()
         self._members: Membership | None = None
         self._on_members: Listeners[[]] = Listeners()
@@ -177,7 +179,11 @@ class RaftEngine:
             return EngineStatus(
                 "Follower", None, 0, 0, 0, voters, (), quorum=False, message=msg("raft.starting", "starting")
             )
-        return build_status(core, transport, self._callbacks.get_path_faults(), asyncio.get_running_loop().time())
+        status = build_status(core, transport, self._callbacks.get_path_faults(), asyncio.get_running_loop().time())
+        if survivor := core.competitors.survivors.present:
+            own, other = self._get_service_claim(core, survivor), core.competitors.survivors.data_times.get(survivor, 0)
+            status = replace(status, data_times={core.name: own.data_time, survivor: other})
+        return status
 
     def awaited_remote_members(self) -> tuple[str, ...]:
         """Return the members at other sites that must respond before the leader can rule out a site takeover.
@@ -186,9 +192,23 @@ class RaftEngine:
         """
         return self._core.competitors.awaited_members() if self._core is not None and self._core.is_leader else ()
 
-    def awaited_survivor(self) -> str:
-        """Return ``EngineStatus.awaited_survivor``."""
-        return self._core.competitors.survivors.awaited if self._core is not None else ""
+    def survivor_wait(self) -> Wait:
+        """Return the competing survivors, and the groups that may run in spite of them."""
+        return self._core.competitors.survivors.wait if self._core is not None else Wait()
+
+    def generation_id(self) -> int | None:
+        """Return the ID of the log's cluster generation, or None while there is no log."""
+        generation_id, is_blank = self._core.log_identity() if self._core is not None else (0, True)
+        return None if is_blank else generation_id
+
+    def has_leader(self) -> bool:
+        """Return ``EngineStatus.quorum``, without the cost of building the whole status."""
+        return self._core is not None and self._core.leader is not None and self._core.elections.has_live_leader()
+
+    def joined_members(self) -> frozenset[str]:
+        """Return the members whose stores are connected to this one, and so belong to its cluster generation."""
+        peers = self._transport.peers.values() if self._transport is not None else ()
+        return frozenset(peer.name for peer in peers if peer.receivers)
 
     def may_compete(self, node: str) -> bool:
         """See :meth:`hasys.store.raft.competing_survivors.CompetingSurvivors.may_compete`."""
@@ -203,8 +223,11 @@ class RaftEngine:
         has_joined = node == core.name or (node in transport.peers and bool(transport.peers[node].receivers))
         if has_joined and (needed := survivors.find_term_above(term)):
             self._deliver_event_to_core(lambda now: core.campaign_above(now, needed))
-        is_holding = bool(keepalive.held or keepalive.overrides or keepalive.frozen)
-        return survivors.admit_guard(node, term, is_holding=is_holding, has_joined=has_joined)
+        known = survivors.wait, survivors.present
+        is_admitted = survivors.admit_guard(keepalive, has_joined=has_joined)
+        if (survivors.wait, survivors.present) != known:
+            self._schedule_advance()
+        return is_admitted
 
     def on_change(self, callback: Callable[[], None]) -> None:
         self._on_change.add(callback)
@@ -349,10 +372,9 @@ class RaftEngine:
         )
         if (age := await loop.run_in_executor(self._disk_thread, self._takeover_check.read_age)) is not None:
             core.competitors.record_no_takeover(age)
-        self._saved_survivor = await loop.run_in_executor(
-            self._disk_thread, awaited_survivor_file.read, self._data_dir, core.membership.generation_id
-        )
-        core.competitors.survivors.restore(self._saved_survivor)
+        self._saved_wait, is_same_boot = await loop.run_in_executor(self._disk_thread, self._read_wait, core.membership)
+        core.competitors.survivors.restore(self._saved_wait, is_same_boot=is_same_boot)
+        core.competitors.survivors.has_data = self._callbacks.has_data
         if self._shared_ports is not None:
             core.compactor.keep_log_short()
         core.set_timing(self._timing)  # a restored snapshot may have changed the timing
@@ -370,6 +392,7 @@ class RaftEngine:
                 has_membership=lambda: core.membership_stored_in_log is not None,
                 get_generation=lambda: core.membership.generation,
                 get_survivor_term=lambda peer: core.membership.survivor_term_for(core.name, peer),
+                get_service_claim=partial(self._get_service_claim, core),
                 is_serving=core.competitors.is_serving,
                 on_other_generation=self._on_other_generation,
                 get_all_members=self._callbacks.get_all_members,
@@ -400,8 +423,21 @@ class RaftEngine:
 
     def _on_other_generation(self, peer: str, hello: pb.Hello) -> None:
         """Handle a peer whose log belongs to another cluster generation, and stop if this member must yield."""
-        if self._core is not None and self._core.competitors.on_other_generation(peer, hello):
-            self._stop_with_error(YieldToSite(peer, self._core.membership, to_survivor=bool(hello.survivor_term)))
+        if (core := self._core) is None:
+            return
+        self._schedule_advance()  # The peer may be a new competitor.
+        if core.competitors.on_other_generation(peer, hello):
+            claim = self._get_service_claim(core, peer)
+            has_writes = claim.served_without_peer or (claim.has_served and hello.never_served)
+            if hello.survivor_term and (has_writes or claim.holds_data):
+                self._stop_with_error(CompeteWithSurvivor(peer, core.membership, claim.held, has_writes=has_writes))
+            else:
+                self._stop_with_error(YieldToSite(peer, core.membership, to_survivor=bool(hello.survivor_term)))
+
+    def _get_service_claim(self, core: RaftCore, peer: str) -> ServiceClaim:
+        """Return this node's claim. With further voters, the groups may have run on one of those."""
+        claim = self._callbacks.get_service_claim(peer)
+        return claim if core.voters == (core.name,) else replace(claim, is_unused=False)
 
     def _deliver_event_to_core(self, step: Callable[[float], None]) -> None:
         """Deliver one event to the core. Any exception stops the engine."""
@@ -460,9 +496,21 @@ class RaftEngine:
         self._on_members()
 
     def _save_awaited_survivor(self, core: RaftCore) -> None:
-        if (name := core.competitors.survivors.awaited) != self._saved_survivor:
-            self._saved_survivor = name
-            self._disk_thread.submit(awaited_survivor_file.write, self._data_dir, core.membership.generation_id, name)
+        if (wait := core.competitors.survivors.wait) != self._saved_wait:
+            self._saved_wait = wait
+            self._disk_thread.submit(self._write_wait, core.membership.generation_id, wait)
+
+    def _read_wait(self, membership: Membership) -> tuple[Wait, bool]:
+        try:
+            return awaited_survivor_file.read(self._data_dir, membership.generation_id)
+        except (records.Damaged, OSError):  # Any member that is left behind may have been awaited.
+            return Wait(membership.left_behind), False
+
+    def _write_wait(self, generation_id: int, wait: Wait) -> None:
+        try:
+            awaited_survivor_file.write(self._data_dir, generation_id, wait)
+        except OSError as e:  # Stopping this store would end the wait.
+            log.warning("cannot write %s: %s", self._data_dir / awaited_survivor_file.FILE_NAME, e.strerror)
 
     def _start_disk_job(self, core: RaftCore, loop: asyncio.AbstractEventLoop) -> None:
         job = core.take_disk_job(loop.time())
@@ -506,7 +554,7 @@ class RaftEngine:
             self.leadership_proof() is not None,
             rejected_by,
             self.awaited_remote_members(),
-            self.awaited_survivor(),
+            self.survivor_wait(),
             core.competitors.survivors.present,
         )
         if state != self._notified_state:
@@ -551,7 +599,8 @@ def build_status(
         peer_reports={peer: (at, report.told) for peer, (at, report) in core.follower_connectivity_reports().items()},
         certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error},
         awaited_remote=core.competitors.awaited_members() if core.is_leader else (),
-        awaited_survivor=core.competitors.survivors.awaited,
+        awaited_survivor=min(core.competitors.survivors.wait.survivors, default=""),
+        served_groups=core.competitors.survivors.wait.groups,
         generation=core.membership.generation,
         competitor=core.competitors.find_competing_member(),
         generations_behind=core.competitors.generations_behind,

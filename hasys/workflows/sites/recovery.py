@@ -43,9 +43,17 @@ async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, 
         status = await any_client.status()
     all_servers = await _list_servers(context)
     site_name = next((node.site for node in status.nodes if node.name == site), site or status.cluster.home)
-    if choice := describe_competing_survivors(status):  # They are at one site, so only a node's name selects a side.
+    if describe_competing_survivors(status):  # They are at one site, so only a node's name selects a side.
         if site not in (status.cluster.leader, status.cluster.rival):
-            raise Refused(choice)
+            raise Refused(
+                msg(
+                    "survivor.name_node",
+                    "{leader} and {node} have each continued alone; run 'hasys cluster site yield NODE' for the one "
+                    "whose writes go to the quarantine",
+                    leader=status.cluster.leader,
+                    node=status.cluster.rival,
+                )
+            )
         return await _query_survivor(context, site)
     addresses = {address for node in status.nodes if node.site == site_name for address in node.addresses}
     servers = tuple(server for server in all_servers if server.rpartition(":")[0].strip("[]") in addresses)

@@ -7,12 +7,16 @@ from functools import partial
 from pathlib import Path
 
 from hasys.config import Member
+from hasys.store import service_record
 from hasys.store.log.file_format import PairMark, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.main import report_failure
+from hasys.store.raft import awaited_survivor_file
+from hasys.store.raft.awaited_survivor_file import Wait
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, PAIR_FILE, SNAPSHOT_FILE, Journal, open_journal
+from hasys.store.service_record import ServiceRecord
 from hasys.store.sites import generations
 from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
@@ -108,6 +112,18 @@ FILES = [
         Outcome.DROPPED,
     ),
     *record_files("data/history.joins", ("store/sites/generations.py:run_pending_transition",), _yield, _start),
+    *record_files(
+        "data/history.awaited",
+        ("store/raft/awaited_survivor_file.py:write",),
+        lambda root, version: awaited_survivor_file.write(root / "data", 9, Wait(frozenset({f"n{version}"}))),
+        lambda root: awaited_survivor_file.read(root / "data", 9),
+    ),
+    *record_files(
+        "data/history.served",
+        ("store/service_record.py:write",),
+        lambda root, version: service_record.write(root / "data", ServiceRecord(9, True, (f"n{version}",))),
+        lambda root: service_record.read(root / "data"),
+    ),
     *record_files(
         "data/replaced",
         ("store/main.py:report_failure", "guard/key_generation_watcher.py:_apply"),

@@ -1,0 +1,245 @@
+"""Record what this node has done with its replicated data, for the day on which it meets a survivor.
+
+No clock tells whether this node served before or after an operator confirmed it to be off. But a node that was off has
+started its store since. It is therefore enough to know the servers that it has not heard between a start and a time at
+which it served. The times in the record are only shown to the operator.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from hasys.api.schema.protobuf_time_conversion import now
+from hasys.config import Member, NodeConfig
+from hasys.conversion.placement_input import group_of
+from hasys.lease.assignments import Assignments
+from hasys.lease.wire import KeepAlive
+from hasys.model.farm_names import is_instance
+from hasys.model.placement_records import Phase
+from hasys.placement.replicated_data import data_of, is_in_sync
+from hasys.store.interfaces import ServiceClaim
+from hasys.store.raft.awaited_survivor_file import identify_boot
+from hasys.store.raft.competing_survivors import list_held_groups
+from hasys.store.state_machine import ClusterStateMachine, ObjectChange
+from hasys.util import dataclass_json, group_state_files, records
+from hasys.util.waiting import Attempts
+
+log = logging.getLogger(__name__)
+
+FILE_NAME = "history.served"
+POLL_SECONDS = 0.5
+SAVE_SECONDS = 30.0
+"""The longest time for which a change of the times alone is not written."""
+RECENT_SECONDS = 10.0
+"""How long a group counts as running after its right has ended. A witness that joins a survivor ends that right."""
+SETTLE_SECONDS = 3.0
+"""The time after an election in which the replica records may still be those from before a reboot."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceRecord:
+    """The content of the file. The field names are stored."""
+
+    generation_id: int = 0
+    has_served: bool = False
+    served_without: tuple[str, ...] = ()
+    """The servers that had not been heard since the store's start when this node served."""
+    may_serve_without: tuple[str, ...] = ()
+    """The same for a time when it was about to serve. After a reboot, nobody knows whether it did."""
+    boot: str = ""
+    data_times: Mapping[str, int] = field(default_factory=dict)
+    """For each group, the last time at which its data here was known to be current, in Unix seconds."""
+
+
+def _parse(content: bytes) -> ServiceRecord:
+    record: ServiceRecord = dataclass_json.decode(ServiceRecord, content)
+    return record
+
+
+def read(data_dir: Path) -> ServiceRecord | None:
+    """Return the record, or None if it is missing or unusable."""
+    try:
+        return records.read(data_dir / FILE_NAME, _parse)
+    except (records.Damaged, OSError):
+        return None
+
+
+def write(data_dir: Path, record: ServiceRecord) -> None:
+    """Save the record. Raises ``OSError``."""
+    records.write(data_dir / FILE_NAME, dataclass_json.encode(record))
+
+
+class Engine(Protocol):
+    def generation_id(self) -> int | None: ...
+
+    def joined_members(self) -> frozenset[str]: ...
+
+    def has_leader(self) -> bool: ...
+
+
+class _Replica(NamedTuple):
+    """What the applied log says about this node's replica of a group."""
+
+    is_in_sync: bool
+    follows_active: bool
+
+
+class ServiceRecorder:
+    """Keeps the record of one node up to date."""
+
+    def __init__(self, config: NodeConfig, machine: ClusterStateMachine, clock: Callable[[], float]) -> None:
+        self._config, self._machine, self._clock = config, machine, clock
+        self._record = self._saved = read(config.data_dir) if config.me.runs_groups else ServiceRecord()
+        self._boot = identify_boot()
+        if (record := self._record) is not None and record.boot != self._boot:
+            without = tuple(sorted({*record.served_without, *record.may_serve_without}))
+            self._record = replace(record, served_without=without, may_serve_without=(), boot=self._boot)
+        self._heard: set[str] = set()
+        self._keepalive: KeepAlive | None = None
+        self._held: Mapping[str, int] = {}
+        self._keepalive_at = self._held_at = self._saved_at = self._sampled_at = -math.inf
+        self._leaderless_at = clock()
+        self._serving: set[str] = set()
+        self._current: set[str] = set()
+        self._replicas: dict[str, _Replica] = {}
+        """The groups of which this node has a replica."""
+        self._stale: set[str] | None = None
+        """The groups that must be read again. None means all."""
+        machine.subscribe(self._on_change)
+
+    def on_keepalive(self, keepalive: KeepAlive) -> None:
+        """Note a guard's report. Without a leader, the local guard sends it to this store too."""
+        if keepalive.node == self._config.name:
+            self._keepalive, self._keepalive_at = keepalive, self._clock()
+
+    def on_heard(self, members: Collection[str]) -> None:
+        """Note the members whose stores belong to this cluster generation."""
+        self._heard.update(members)
+
+    def has_data(self, group: str) -> bool:
+        """Return whether the group has a replica here. A store that has restarted without a leader may not know it."""
+        self._refresh_replicas()
+        return group in self._replicas or (self._machine.group(group) is None and not is_instance(group))
+
+    def claim_against(self, peer: str, generation_id: int | None) -> ServiceClaim:
+        """Return what this node has served in the generation. Without a record, it may have served anything."""
+        if generation_id is None or not self._config.me.runs_groups:
+            return ServiceClaim()
+        record, held = self._record_of(generation_id, [peer]), self._held
+        held = held if self._clock() - self._held_at < RECENT_SECONDS else {}
+        self._refresh_replicas()
+        return ServiceClaim(
+            has_served=record.has_served,
+            served_without_peer=peer in record.served_without,
+            holds_data=any(map(self.has_data, held)),
+            is_unused=not record.has_served and any(replica.is_in_sync for replica in self._replicas.values()),
+            held=held,
+            data_time=max(record.data_times.values(), default=0),
+        )
+
+    async def run(
+        self, engine: Engine, get_assignments: Callable[[], Assignments], get_members: Callable[[], Sequence[Member]]
+    ) -> None:
+        """Update the record until cancelled."""
+        async for _ in Attempts(math.inf, POLL_SECONDS):
+            self.on_heard(engine.joined_members())
+            if (generation_id := engine.generation_id()) is not None and not (engine.has_leader() and self._is_idle()):
+                servers = [
+                    m.name for m in get_members() if m.is_voter and m.runs_groups and m.name != self._config.name
+                ]
+                assignments = get_assignments() if engine.has_leader() else None
+                await self.update(generation_id, servers, assignments)
+
+    async def update(self, generation_id: int, servers: Collection[str], assignments: Assignments | None) -> None:
+        """Observe this node once, and save what has changed. There are ``assignments`` only with a leader."""
+        record, unheard = self._record_of(generation_id, servers), {*servers} - self._heard
+        held, retained = self._observe_rights(assignments)
+        without = {*record.served_without} - self._heard
+        pending = unheard if retained else {*record.may_serve_without} - self._heard
+        is_due = self._clock() - self._sampled_at >= SAVE_SECONDS
+        serving = held & self._serving
+        if held - serving or (held and is_due):
+            self._sampled_at, state = self._clock(), group_state_files.GroupState.SERVING
+            serving = held & (await asyncio.to_thread(group_state_files.read, self._config.run_dir, state)).keys()
+        self._serving, current = serving, serving | self._list_current_standbys()
+        self._record = record = replace(
+            record,
+            has_served=record.has_served or bool(serving),
+            served_without=tuple(sorted(without | unheard if serving else without)),
+            may_serve_without=tuple(sorted(pending)),
+            data_times=self._list_known_times(record) | dict.fromkeys(current, now().seconds),
+        )
+        is_urgent, self._current = current != self._current, current
+        is_urgent |= self._saved is None or replace(self._saved, data_times=record.data_times) != record
+        if record != self._saved and (is_urgent or self._clock() - self._saved_at >= SAVE_SECONDS):
+            self._saved, self._saved_at = record, self._clock()
+            try:
+                await asyncio.to_thread(write, self._config.data_dir, record)
+            except OSError as e:
+                log.warning("cannot write %s: %s", self._config.data_dir / FILE_NAME, e.strerror)
+
+    def _is_idle(self) -> bool:
+        """Return whether there is no replica to observe, and nothing to correct in the record."""
+        self._refresh_replicas()
+        if self._replicas or (record := self._record) is None:
+            return False
+        return not (record.served_without or record.may_serve_without or record.data_times)
+
+    def _record_of(self, generation_id: int, servers: Collection[str]) -> ServiceRecord:
+        if (record := self._record) is None:
+            return ServiceRecord(generation_id, True, tuple(servers), boot=self._boot)
+        if record.generation_id != generation_id:
+            return ServiceRecord(generation_id, boot=self._boot, data_times=record.data_times)
+        return record
+
+    def _observe_rights(self, assignments: Assignments | None) -> tuple[set[str], bool]:
+        """Return the groups with data that this node may run now, and whether it may run one soon."""
+        held, retained = dict[str, int](), dict[str, int]()
+        if assignments is not None:
+            held = {name: entry.epoch for name, entry in assignments.groups.items() if entry.node == self._config.name}
+        else:
+            self._leaderless_at = self._clock()
+            if self._keepalive is not None and self._clock() - self._keepalive_at < RECENT_SECONDS:
+                held, retained = list_held_groups(self._keepalive), dict(self._keepalive.retained or ())
+        if held:
+            self._held, self._held_at = held, self._clock()
+        return {*filter(self.has_data, held)}, any(map(self.has_data, (*held, *retained)))
+
+    def _list_current_standbys(self) -> set[str]:
+        self._refresh_replicas()
+        is_settled = self._clock() - self._leaderless_at >= SETTLE_SECONDS
+        return {name for name, replica in self._replicas.items() if is_settled and replica.follows_active}
+
+    def _list_known_times(self, record: ServiceRecord) -> dict[str, int]:
+        """Return the times without those of deleted groups, which only a store with a leader can tell."""
+        is_settled = self._clock() - self._leaderless_at >= SETTLE_SECONDS
+        return {name: at for name, at in record.data_times.items() if name in self._replicas or not is_settled}
+
+    # ------------------------------------------------------------ the applied log
+    def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
+        if not changes:  # a snapshot replaced the whole state
+            self._stale = None
+        elif self._stale is not None and self._config.me.runs_groups:
+            self._stale |= {c.ref.name if c.ref.kind == "Group" else c.ref.group for c in changes} - {""}
+
+    def _refresh_replicas(self) -> None:
+        if self._stale is not None and not self._stale:
+            return
+        stale, self._stale, node = self._stale, set(), self._config.name
+        if stale is None:
+            stale = self._replicas.keys() | {obj.group.metadata.name for obj in self._machine.list("Group")}
+        for name in stale:
+            stored = self._machine.group(name)
+            group = stored and group_of(stored, self._machine.members_of(name))
+            if group and group.find_candidate(node) and data_of(group):
+                in_sync = is_in_sync(group, node)
+                is_served = group.record.phase in (Phase.RUNNING, Phase.DEGRADED) and group.assignment.node != node
+                self._replicas[name] = _Replica(in_sync, in_sync and is_served)
+            else:
+                self._replicas.pop(name, None)
