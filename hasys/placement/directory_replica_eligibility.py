@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import permutations
 
 from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.coded_messages import msg
@@ -62,6 +63,20 @@ def is_externally_modified(node: str, group: Group) -> bool:
     if replica is None or replica.metadata is None:
         return False
     return replica.metadata.modified and group.record.directories.members.get(node) != replica.incarnation
+
+
+def list_diverged_nodes(group: Group, view: ClusterView) -> list[str]:
+    """Return the nodes that have each written without the other, unless one is lost. A start gives up one's writes."""
+    replicas = {
+        node: replica.metadata
+        for node, replica in group.directory_replicas.items()
+        if replica.metadata is not None and node in view.nodes and not condition_of(view.nodes[node], view).is_lost
+    }
+    return sorted(
+        node
+        for node, other in permutations(replicas, 2)
+        if replicas[node].has_continued_without(node, other) and replicas[other].has_continued_without(other, node)
+    )
 
 
 def _is_same_boot(incarnation: str, boot_id: str) -> bool:

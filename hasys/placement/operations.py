@@ -381,6 +381,14 @@ def _start(builder: DecisionBuilder, op: Operation) -> str:
         return ""
     if group.is_moving:
         return _describe_move_in_progress(group)
+    if not op.accept_loss and (diverged := directory_replica_eligibility.list_diverged_nodes(group, builder.view)):
+        return msg(
+            "placement.start_needs_choice",
+            "{names} have each written to the directories of {group} alone; run 'hasys recover {group}' to choose the "
+            "files to keep",
+            names=", ".join(diverged),
+            group=op.group,
+        )
     if rule_enforcement.try_start_with_anchor(builder, op):
         return ""
     return _begin_switchover(builder, op) if op.node else _assign_to_best_node(builder, op)

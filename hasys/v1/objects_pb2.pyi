@@ -7228,7 +7228,9 @@ class OperationSpec(_message.Message):
     by: _builtins.str
     """For Fence and Restart: the node whose agent acts. The server sets this."""
     accept_loss: _builtins.bool
-    """For Failover: accept a replica that may lack acknowledged commits."""
+    """For Failover: accept a replica that may lack acknowledged commits. For Start: accept that the files which another
+    node has written alone go to its quarantine.
+    """
     accept_mixture: _builtins.bool
     """For Failover: accept an inconsistent directory replica, which mixes old and new files."""
     cancels: _builtins.str

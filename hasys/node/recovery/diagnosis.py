@@ -27,6 +27,7 @@ from hasys.node.recovery.plan import (
     data_loss,
     inconsistent,
     nodes_off,
+    with_data_times,
 )
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -84,8 +85,16 @@ def diagnose(situation: Situation, request: Request) -> Plan:
         split_brain.diagnose_sites(status, request, plan)
     else:
         _Diagnosis(situation, status, request, plan).run()
-    plan.steps = list(dict.fromkeys(plan.steps))
+    plan.steps = [_add_data_times(step, situation) for step in dict.fromkeys(plan.steps)]
+    plan.expected = [_add_data_times(step, situation) for step in plan.expected]
     return plan
+
+
+def _add_data_times(step: Step, situation: Situation) -> Step:
+    """A site takeover has its own, more exact times. The other steps keep a node's data instead of starting from it."""
+    if step.action not in (Action.START, Action.FAILOVER, Action.CONTINUE_ALONE, Action.OVERRIDE_QUORUM):
+        return step
+    return replace(step, risks=with_data_times(step.risks, situation.node, situation.data_times))
 
 
 def _are_sites_merging(status: api.StatusResponse | None, request: Request) -> bool:
@@ -171,6 +180,8 @@ class _Diagnosis:
         """Return whether an operator has taken the group out of service, and report that."""
         if self._request.group or not (group.stopped or group.in_maintenance):
             return False
+        if group.phase not in SERVING_PHASES:
+            self._plan.left_alone[group.name] = group.stopped
         self._plan.findings.append(
             msg(
                 "recover.left_alone",
@@ -243,7 +254,9 @@ class _Diagnosis:
             plan.findings.append(_describe_serving(group.name, group.active))
             return
         # Maintenance mode also keeps the group on a node that has died, where nobody can be working on it.
-        holder = self._nodes.get(self._stored(group.name).status.assignment.node) or api.NodeView()
+        assignment = self._stored(group.name).status.assignment
+        awaited = assignment.last_node if group.in_maintenance and not group.stopped else ""  # A survivor unassigns it.
+        holder = self._nodes.get(assignment.node or awaited) or api.NodeView()
         if holder.state != "Lost" and self._is_left_alone(group):
             return
         plan.findings.append(_describe(group))

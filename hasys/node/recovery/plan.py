@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from hasys.model.coded_messages import msg
+from hasys.api.schema.competing_survivors import describe_data_time
+from hasys.model.coded_messages import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -91,6 +92,8 @@ class Plan:
     """The problems that no step solves."""
     waits: list[str] = field(default_factory=list)
     """The changes that are in progress."""
+    left_alone: dict[str, bool] = field(default_factory=dict)
+    """The groups that stay down, each with whether an operator has stopped it. The others are in maintenance mode."""
 
     @property
     def risks(self) -> list[Risk]:
@@ -150,6 +153,8 @@ class Situation:
     host: str = ""
     node: str = ""
     """The member on this machine, if there is one and the user is root."""
+    data_times: Mapping[str, int] = field(default_factory=dict)
+    """For each group, the last time at which its data on that member was known to be current, in Unix seconds."""
     stopped_roles: Sequence[str] = ()
     """The processes of that member that systemd could start."""
     restore_remedy: str = ""
@@ -211,6 +216,26 @@ def inconsistent(group: str, node: str) -> Risk:
         node=node,
     )
     return Risk(RiskKind.INCONSISTENT, group, node, text)
+
+
+def with_data_times(risks: Iterable[Risk], node: str, times: Mapping[str, int]) -> tuple[Risk, ...]:
+    """Add the age of the data to each warning about starting a group from it. Only ``node`` knows its own ``times``."""
+
+    def describe(risk: Risk) -> str:
+        if risk.node == node:
+            return describe_data_time(node, times.get(risk.group, 0))
+        return msg(
+            "recover.data_time_elsewhere",
+            "To see the age of that data, run 'hasys recover --dry-run' as root on {node}.",
+            node=risk.node,
+        )
+
+    return tuple(
+        replace(risk, text=concat(risk.text, " ", describe(risk)))
+        if risk.kind in (RiskKind.UNKNOWN_LOSS, RiskKind.DATA_LOSS) and risk.group
+        else risk
+        for risk in risks
+    )
 
 
 def describe_risks(risks: Sequence[Risk]) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.api.schema.competing_survivors import describe_data_times
 from hasys.model.coded_messages import msg
 from hasys.node.recovery.plan import Action, DisconnectedVolume, Plan, Request, Risk, RiskKind, Step
 from hasys.v1 import api_pb2 as api
@@ -24,6 +25,7 @@ def diagnose_sites(status: api.StatusResponse, request: Request, plan: Plan) -> 
             second=", ".join(second),
         )
     )
+    plan.findings += describe_data_times(status) if own == rival else []
     if (request.node in first) == (request.node in second):
         plan.obstacles.append(_ask_for_choice("hasys recover", first[0], second[0]))
         return

@@ -15,12 +15,12 @@ from typing import Any
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
-from hasys.config import NodeConfig
+from hasys.config import Member, NodeConfig
 from hasys.guard.client import GuardUnavailable, connect
 from hasys.model import cluster_level, key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
-from hasys.model.placement_records import NodeState
+from hasys.model.placement_records import RECOVERY_JUMP, NodeState
 from hasys.store.backup_restore import find_running_member
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import Journal
@@ -30,6 +30,7 @@ from hasys.store.survivor import Prospect, Survivor
 from hasys.util import group_state_files, grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import wait_until
+from hasys.v1 import api_pb2 as api
 
 _POLL_SECONDS = 0.1
 _STATUS_TIMEOUT_SECONDS = 4.0
@@ -45,15 +46,17 @@ class ContinuationPlan:
     may_lack_changes: bool
     """Whether the last changes of the configuration may be missing."""
     groups: Mapping[str, Prospect]
+    informants: tuple[str, ...] = ()
+    """The responding members that have followed another survivor since, so that the data here is outdated."""
 
 
 def plan_continuation(config: NodeConfig) -> ContinuationPlan:
     """Check that this node can continue alone, without changing anything. Raises ``HasysError``."""
     _check_member(config)
     with _open_log(config) as directory:
-        survivor, _ = _inspect(config, directory)
+        survivor, _, informants = _inspect(config, directory)
     absent = tuple(sorted(survivor.absent))
-    return ContinuationPlan(config, absent, survivor.may_lack_changes, survivor.list_prospects())
+    return ContinuationPlan(config, absent, survivor.may_lack_changes, survivor.list_prospects(), informants)
 
 
 def continue_alone(plan: ContinuationPlan, timeout: float = 60.0) -> None:
@@ -64,7 +67,7 @@ def continue_alone(plan: ContinuationPlan, timeout: float = 60.0) -> None:
     config = plan.config
     actor = os.environ.get(REQUESTER_VARIABLE) or os.environ.get("SUDO_USER") or "root"
     with _open_log(config) as directory:
-        survivor, journal = _inspect(config, directory)
+        survivor, journal, _ = _inspect(config, directory)
         uncertain = (name for name, prospect in survivor.list_prospects().items() if prospect is Prospect.UNCERTAIN)
         if survivor.absent - {*plan.absent} or any(plan.groups.get(n) is not Prospect.UNCERTAIN for n in uncertain):
             raise Refused(
@@ -108,7 +111,7 @@ def _find_fallback(config: NodeConfig, directory: LogDirectory) -> LogDirectory 
     return generations.ArchivedLog(config.data_dir, suffix.decode())
 
 
-def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Journal]:
+def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Journal, tuple[str, ...]]:
     fallback = _find_fallback(config, directory)
     machine, journal, members = generations.replay_log(fallback or directory, config)
     if machine.cluster() is None or not (journal.voting or config.name in members.current.left_behind):
@@ -136,32 +139,45 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     responding |= grpc_event_loop.run(_fetch_heard_members(config)) & {member.name for member in others}
     if guard["peer_active"]:
         responding |= {member.name for member in others if member.runs_groups}
-    if responding and len({config.name, *responding} & {*members.voters}) >= members.majority:
+    # A member of a later cluster generation never votes in this one.
+    informants = tuple(
+        member.name
+        for member in others
+        if member.name in responding
+        and grpc_event_loop.run(_fetch_status(config, member)).cluster.term // RECOVERY_JUMP
+        > journal.term // RECOVERY_JUMP
+    )
+    voters = responding.difference(informants)
+    if voters and len({config.name, *voters} & {*members.voters}) >= members.majority:
         raise Refused(
             msg(
                 "peer_replacement.peer_answers",
                 "{node} still responds, so nothing was changed; power it off, wait a few seconds, and run the command "
                 "again",
-                node=", ".join(sorted(responding)),
+                node=", ".join(sorted(voters)),
             )
         )
     held = {entry["group"]: entry["planned"][0] for entry in guard["groups"] if entry["permitted"]}
     serving = frozenset(group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING))
     absent = frozenset(member.name for member in others) - responding
     outdated = frozenset((guard.get("arbiter") or guard.get("gateway") or {}).get("peer_standalone", ()))
-    if fallback:
+    if fallback or informants:
         outdated = frozenset(obj.group.metadata.name for obj in machine.list("Group"))
-    return Survivor(config, machine, members.current, absent, held, serving, outdated), journal
+    return Survivor(config, machine, members.current, absent, held, serving, outdated), journal, informants
 
 
 async def _fetch_heard_members(config: NodeConfig) -> set[str]:
     """Return the members that the local store hears. A node whose store has failed can still be serving."""
-    context = replace(from_node_config(config), servers=config.me.api_endpoints, follow_leader=False)
+    return {node.name for node in (await _fetch_status(config, config.me)).nodes if node.state != NodeState.LOST}
+
+
+async def _fetch_status(config: NodeConfig, member: Member) -> api.StatusResponse:
+    """Return a member's own view, or an empty one if its store does not answer."""
+    context = replace(from_node_config(config), servers=member.api_endpoints, follow_leader=False)
     with suppress(HasysError):
         async with Client(context) as client:
-            nodes = (await client.status(timeout=_STATUS_TIMEOUT_SECONDS)).nodes
-        return {node.name for node in nodes if node.state != NodeState.LOST}
-    return set()
+            return await client.status(timeout=_STATUS_TIMEOUT_SECONDS)
+    return api.StatusResponse()
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from tests.support.lab.commands import run_hasys
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.peer_replacement import SHOP_ADDRESS, Pair, running_pair, service_processes
 from tests.support.lab.router import ROUTER, Router
-from tests.support.messages import english
+from tests.support.messages import english, has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
 
@@ -125,6 +125,9 @@ def test_writes_after_a_forced_failover_outlast_a_reboot_before_the_link_returns
         pair.lab.heal()
         pair.wait(lambda: not [*(pair.home("n1") / "n1/data/stopped").iterdir()], "the leader to take the stops over")
         pair.check("n2", "recover", "db", "--yes")
+        start = partial(pair.run, pair.machines["n2"], "start", "shop")
+        pair.wait(lambda: has_message(start("--dry-run").err, "placement.start_needs_choice"), "the replicas' reports")
+        assert has_message(start().err, "placement.start_needs_choice", names="n1, n2")
         pair.check("n2", "recover", "shop", "--to", "n2", "--yes", "--accept-loss")
         pair.wait_in_sync("n2")
         assert watch.last_answer(SHOP_ADDRESS, "n1") is None
@@ -206,7 +209,10 @@ def test_second_survivor_starts_nothing_and_keeps_its_data_until_it_is_told_to_y
         recover(pair, "n1")
         programs, watch = service_processes(pair.machines["n1"]), pair.lab.watch([SHOP_ADDRESS], ["n2"])
         pair.power_on("n2")
-        pair.wait(lambda: "site yield NODE" in pair.run(pair.machines["n1"], "status").out, "the choice to be shown")
+        pair.wait(
+            lambda: has_message(pair.run(pair.machines["n1"], "status").out, "survivor.competing"),
+            "the choice to be shown",
+        )
         pair.wait(lambda: service_processes(pair.machines["n2"]), "the replicas on n2 to start")
         pair.wait_for_clients()
         assert not list_quarantined_groups(pair, "n2")

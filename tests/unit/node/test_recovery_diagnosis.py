@@ -19,6 +19,7 @@ from hasys.cli.commands.recover.command import command_lines
 from hasys.config import Member
 from hasys.guard.clone_detection import AddressClaim
 from hasys.model.coded_messages import CodedText
+from hasys.model.data_restore import describe_time
 from hasys.model.errors import Refused, TimedOut
 from hasys.node.recovery import addresses, diagnosis
 from hasys.node.recovery.plan import (
@@ -36,7 +37,7 @@ from hasys.node.recovery.plan import (
 from hasys.node.recovery.procedure import Recovery
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 
 
 def reason(code: str, **arguments: str) -> str:
@@ -360,3 +361,28 @@ def test_only_a_server_next_to_the_lost_node_can_probe_it(
     config: Any = SimpleNamespace(name=member, me=None) if member else None
     observed = asyncio.run(observation._probe_addresses(situation, client, config))
     assert (list(observed.probers), bool(diagnosis.diagnose(observed, ALL).steps)) == (probers, not probers)
+
+
+@pytest.mark.parametrize(("times", "code"), [({"web": 86400}, "survivor.data_time"), ({}, "survivor.no_data_time")])
+@pytest.mark.parametrize("loss", [unknown_loss, data_loss])
+def test_warning_about_a_loss_has_the_time_of_the_data(loss: Any, times: dict[str, int], code: str) -> None:
+    *_, risk = diagnosis.diagnose(replace(alone(loss=loss), data_times=times), Request()).risks
+    assert has_message(risk.text, code, node="n2")
+    assert (describe_time(86400) in risk.text) == bool(times)
+
+
+def test_choice_between_two_servers_has_the_time_of_each() -> None:
+    situation = cluster("Running")
+    assert situation.status is not None
+    situation.status.cluster.MergeFrom(api.ClusterView(leader="n1", rival="n2", data_times={"n2": {"seconds": 60}}))
+    *_, first, second = diagnosis.diagnose(situation, Request()).findings
+    assert has_message(first, "survivor.no_data_time", node="n1")
+    assert has_message(second, "survivor.data_time", node="n2", time=describe_time(60))
+
+
+@pytest.mark.parametrize(("last_node", "is_left_alone"), [("n1", False), ("n2", True)])
+def test_maintenance_mode_holds_no_group_whose_last_node_is_lost(last_node: str, is_left_alone: bool) -> None:
+    stored = pb.Group(status={"assignment": {"last_node": last_node}})
+    situation = replace(cluster("Blocked", "Switchover:n2", n1="Lost", in_maintenance=True), groups={"web": stored})
+    plan = diagnosis.diagnose(situation, Request())
+    assert (plan.left_alone, bool(plan.steps)) == (dict.fromkeys(["web"] * is_left_alone, False), not is_left_alone)

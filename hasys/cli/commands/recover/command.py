@@ -18,6 +18,7 @@ import click
 from hasys.api.schema.node_steps import group_steps, volume_steps
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, require_context_path
+from hasys.cli.commands import operations
 from hasys.cli.commands.recover import observation
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP, NODE
@@ -41,6 +42,7 @@ from hasys.node.recovery.plan import (
     describe_risks,
     describe_step,
     nodes_off,
+    with_data_times,
 )
 from hasys.node.recovery.procedure import Recovery
 from hasys.node.standalone import mode
@@ -48,6 +50,7 @@ from hasys.node.standalone.notice import describe_standalone
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store.backup_restore import find_running_member
 from hasys.util import records, systemd
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.volumes import repair
 from hasys.workflows.volumes.lookup import get_volume
@@ -183,13 +186,20 @@ def _run(
         lambda: observation.observe(settings, config and load(config.path)),  # A step can change the node's mode.
         consent.confirm_plan, partial(_execute, config, timeout), echo, timeout, confirmed,
     )  # fmt: skip
-    for line in recovery.run(request).findings:
+    for line in (plan := recovery.run(request)).findings:
         echo(line)
     if recovery.confirmed is None:
         echo(msg("recover.nothing_to_do", "there is nothing to recover"))
         return
     taken = {*(confirmed or ()), *(risk for step in recovery.tried for risk in step.risks)}
-    if names := ", ".join(sorted(risk.node for risk in taken if risk.kind is RiskKind.NODE_OFF)):
+    if names := ", ".join(plan.left_alone):
+        text = msg(
+            "recover.incomplete", "The recovery is not complete. These groups are still down: {names}.", names=names
+        )
+        if not all(plan.left_alone.values()):
+            raise Refused(text)
+        echo(text)
+    elif names := ", ".join(sorted(risk.node for risk in taken if risk.kind is RiskKind.NODE_OFF)):
         echo(
             msg(
                 "recover.next_steps",
@@ -250,6 +260,12 @@ def _execute(config: NodeConfig | None, timeout: float, step: Step) -> None:
     if step.action is Action.CONTINUE_ALONE:
         assert config is not None
         _continue_alone(load(config.path), step, timeout)
+        return
+    if step.action is Action.START and step.has_risk(RiskKind.DATA_LOSS):  # 'hasys start' has no flag for that.
+        spec = pb.OperationSpec(
+            type=pb.OperationSpec.Start, group=step.group, node=step.node, accept_loss=True, reason=_REASON
+        )
+        operations.execute(spec, timeout)
         return
     if step.action is Action.CONNECT_VOLUME:
         run_with_client(partial(_connect_volume, step))
@@ -365,7 +381,8 @@ def _enter_standalone(config: NodeConfig, group: str, consent: _Consent, *, dry_
     _check_others_are_silent(config, plan)
     added = [name for name in plan.unit_set.units if name not in record.groups]
     objects = persistent_object_cache.read_objects(config)
-    risks = [*_keep_others_off(config), *observation.assess_replicas(config, objects, added)]
+    losses = observation.assess_replicas(config, objects, added)
+    risks = [*_keep_others_off(config), *with_data_times(losses, config.name, observation.read_data_times(config))]
     echo(
         msg(
             "standalone.plan",

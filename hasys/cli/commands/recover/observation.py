@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import permutations
@@ -47,6 +47,7 @@ from hasys.node.recovery.quorum_override import merge_local_guard_status
 from hasys.node.supervision.process_specs import member_roles
 from hasys.placement import replicated_data
 from hasys.reconciler.cluster import persistent_object_cache
+from hasys.store import service_record
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.sites.generations import replay_log
 from hasys.store.survivor import Prospect
@@ -73,6 +74,7 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
         situation = replace(
             situation,
             node=config.name,
+            data_times=read_data_times(config),
             stopped_roles=[role for role in roles if not RoleLock(config.run_dir, role).is_held()],
             restore_remedy=read_or_empty(config.restore_remedy_file).decode(),
         )
@@ -94,6 +96,11 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
         return replace(situation, takeover=_plan_takeover(situation, context_path, config, objects))
     except (HasysError, OSError) as error:
         return replace(situation, error=str(error))
+
+
+def read_data_times(config: NodeConfig) -> Mapping[str, int]:
+    """Return the last time at which each group's data on this node was known to be current."""
+    return (service_record.read(config.data_dir) or service_record.ServiceRecord()).data_times
 
 
 def list_members(config: NodeConfig) -> list[Member]:
@@ -227,7 +234,7 @@ async def fetch_forecasts(cluster: Client, status: api.StatusResponse) -> dict[S
         steps += [Step(action, group.name, node) for action in (move, Action.FAILOVER) for node in group.nodes]
         diverged = await _describe_divergence(cluster, status, group.name) if group.stopped else {}
         for step in steps:
-            if forecast := await _fetch_forecast(cluster, step):
+            if forecast := await _fetch_forecast(cluster, step, is_diverged=bool(diverged)):
                 forecasts[step] = replace(forecast, loss=diverged.get(forecast.target, forecast.loss))
     return forecasts
 
@@ -257,10 +264,11 @@ async def _describe_divergence(cluster: Client, status: api.StatusResponse, grou
     }
 
 
-async def _fetch_forecast(cluster: Client, step: Step) -> Forecast | None:
+async def _fetch_forecast(cluster: Client, step: Step, *, is_diverged: bool) -> Forecast | None:
     is_forced = step.action is Action.FAILOVER
     kind = pb.OperationSpec.Type.Value(step.action.value)
     spec = pb.OperationSpec(type=kind, group=step.group, node=step.node, force=is_forced)
+    spec.accept_loss = is_diverged and step.action is Action.START  # The caller describes that loss.
     try:
         response = await cluster.what_if(api.WhatIfRequest(operation=spec))
     except Invalid:  # The operation does not apply to this kind of group.
@@ -321,11 +329,14 @@ def _needs_site_takeover(config: NodeConfig) -> bool:
 
 def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, str]) -> Takeover:
     node, risks = plan.config.name, list[Risk]()
+    cause = ""
+    if names := ", ".join(plan.informants):
+        cause = msg("recover.known_to_member", "according to {names}, another server has continued alone", names=names)
     for name, prospect in sorted(plan.groups.items()):
         if prospect is Prospect.UNCERTAIN:
             risks.append(unknown_loss(name, node))
         elif prospect in (Prospect.OUTDATED, Prospect.UNUSABLE):
-            risks.append(data_loss(name, node))
+            risks.append(data_loss(name, node, cause))
         if prospect is Prospect.UNUSABLE:
             risks.append(inconsistent(name, node))
     risks += nodes_off(plan.absent)  # The log can name a member that the agent has not heard of.
