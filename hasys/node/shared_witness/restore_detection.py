@@ -15,7 +15,7 @@ import os
 from pathlib import Path
 
 from hasys.store.log.file_operations import LogDirectory
-from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE
+from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, PAIR_FILE
 from hasys.util.files import read_or_empty, replace_file
 
 STAMP_FILE, RECORD_FILE = "stamp", "stamp.ctime"
@@ -37,6 +37,7 @@ def discard_restored_journal(data_dir: Path) -> bool:
         was_copied = (bool(record) and not is_stamp_intact) or _was_backdated(data_dir / MARKERS_FILE)
         was_restored = was_copied and (data_dir / JOURNAL_FILE).exists()
         if was_restored:
+            (data_dir / PAIR_FILE).unlink(missing_ok=True)  # It is as old as the journal, and would let the store vote.
             directory.rename(JOURNAL_FILE, f"{JOURNAL_FILE}.restored")
             directory.sync_directory()
         if not is_stamp_intact:

@@ -134,13 +134,13 @@ def rewrite_every_file(data: Path) -> None:
     ],
 )
 def test_restored_journal_is_set_aside_once(tmp_path: Path, change: Callable[[Path], None], is_restored: bool) -> None:
-    for name in ("journal", "marks"):
+    for name in ("journal", "marks", "pair"):
         (tmp_path / name).touch()
     assert not discard_restored_journal(tmp_path)
     change(tmp_path)
 
     assert discard_restored_journal(tmp_path) == is_restored
-    assert (tmp_path / "journal").exists() != is_restored
+    assert (tmp_path / "journal").exists() == (tmp_path / "pair").exists() != is_restored
     for name in ("journal", "marks"):
         (tmp_path / name).touch()
     assert not discard_restored_journal(tmp_path)
