@@ -68,6 +68,8 @@ def _install(revision: str, directory: Path, current_lock: bytes) -> None:
         (packages,) = environment.glob("lib/python*/site-packages")
         (packages / "old.pth").write_text(f"{source}\n{sysconfig.get_path('purelib')}\n")
         run(*inside, python(environment), "setup.py", "-q", "build_ext", "--inplace", timeout=600)
+        if (source / "hasys/locale/ko.po").exists() and not (source / "hasys/locale/ko.mo").exists():
+            run(*inside, python(environment), "-m", "tools.messages", "--compile", timeout=600)
     else:
         run(*inside, f"VENV={environment}", f"PYTHON={sys.executable}", "APT=", "sh", "tools/setup.sh", timeout=1200)
     loaded = _evaluate(environment, _module_in(source, _NATIVE_MODULES), "__file__")
