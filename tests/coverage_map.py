@@ -13,9 +13,9 @@ import pytest
 from coverage import Coverage
 
 from tests import ROOT
+from tests.changed import MAP_PATH
 
-DIRECTORY = ROOT / "out/coverage"
-MAP_PATH = DIRECTORY / "tests.json"
+DIRECTORY = MAP_PATH.parent
 
 
 def _open_coverage(*, data_suffix: bool) -> Coverage:

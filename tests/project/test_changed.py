@@ -17,7 +17,9 @@ FILES = {
     "tests/integration/guard/kernel/conftest.py": "import tests.support.world",
     "tests/integration/guard/kernel/test_process.py": "",
     "tests/e2e/backups/test_restore.py": "PAGE = 'guides/restore.md'",
-    "tests/project/test_docs.py": "",
+    "tests/project/test_docs.py": "PAGES = '**/*.md'",
+    "tests/project/test_messages.py": "import tools.messages",
+    "tools/messages.py": "SOURCES = '*.py'",
 }
 
 
@@ -34,21 +36,27 @@ def root(tmp_path):
     [
         ("tests/unit/test_fence.py", {}, "fence"),
         ("tests/support/world.py", {}, "grants process"),
-        ("hasys/guard/fence.py", {}, "fence process"),
+        ("hasys/guard/fence.py", {}, "fence grants process"),
         (
             "hasys/guard/fence.py",
-            {"hasys/guard/fence.py": ["tests/sim/test_grants.py", "gone"]},
-            "fence grants process",
+            {"hasys/guard/fence.py": ["tests/unit/test_examples.py", "gone"]},
+            "examples fence grants process",
         ),
-        ("hasys/util/clock.py", {}, "fence"),
+        ("hasys/util/clock.py", {}, "fence grants"),
+        ("hasys/guard/filter.c", {}, "process"),
         ("hasys/util/unused.py", {}, ""),
         ("examples/web.yaml", {}, "examples"),
-        ("docs/guides/restore.md", {}, "docs restore"),
+        ("docs/guides/restore.md", {}, "restore"),
     ],
 )
 def test_selection(root, changed, recorded, expected):
     selected = Selector(recorded, root).select(changed)
     assert sorted(test.rpartition("test_")[2].removesuffix(".py") for test in selected) == expected.split()
+
+
+def test_checks_that_read_every_file_of_a_kind_are_added(root):
+    checks = [Selector({}, root).select_checks(name) for name in ("hasys/locale/ko.po", "README.md", "Makefile")]
+    assert checks == [{"tests/project/test_messages.py"}, {"tests/project/test_docs.py"}, set()]
 
 
 def test_changes_include_commits_edits_removals_and_new_files(root):
