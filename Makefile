@@ -440,7 +440,7 @@ docs: $(STAMP)  ## build the manual as a site in out/site, and as the web manage
 	@$(BIN)/python -m tools.manual $(ARGS)
 
 BUILT := hasys/manager/page/index.html
-$(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
+$(BUILT): $(wildcard $(shell git ls-files web proto hasys/locale docs/reference 2>/dev/null))
 	@$(MAKE) --no-print-directory web
 
 browser: test-setup $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)

@@ -121,10 +121,9 @@ def test_every_planted_bug_fits_the_source():
         assert all((ROOT / "tests" / test.partition("::")[0]).exists() for test in bug.tests.split()), name
 
 
-def test_ci_continues_after_a_failure_and_the_release_check_reuses_its_results(project):
+def test_ci_continues_after_a_failure_and_then_repeats_only_that_step(project):
     (project / "out/integration").write_text("exit 1")
     assert check(project, "ci") == (1, list(CI))
-    assert set(unfinished_release_steps(project)) & set(CI) == {"integration"}
     (project / "out/integration").unlink()
     assert check(project, "ci") == (0, ["integration"])
 

@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from tools.checks.results import Sources, committed_sources
+from tools.checks.results import Sources, committed_sources, list_changes
 from tools.checks.runner import Runner
 from tools.checks.steps import KINDS
 
@@ -31,7 +31,7 @@ def main() -> int:
         runner, trace = Runner(root, Sources("0", ""), options.kind, steps, options.make), {"--trace"} & set(flags)
         return 0 if all(runner.call_make(name, f"-{flags[0]}", *trace) for name in names) else 1
     if (sources := committed_sources(root)) is None:
-        raise SystemExit("checks: results belong to a commit; commit or remove the files that 'git status' lists")
+        raise SystemExit(f"checks: results belong to a commit; commit or remove these files:\n{list_changes(root)}")
     runner = Runner(root, sources, options.kind, steps, options.make)
     deadline = time.monotonic() + 60 * options.minutes
     pending = [] if options.status else runner.pending(names)

@@ -81,17 +81,22 @@ def latest_outcome(root: Path, step: str) -> Result | None:
     return max(filter(None, outcomes), key=lambda result: result.time, default=None)
 
 
+def _git(root: Path, *args: str) -> bytes:
+    options = ("-C", str(root), "-c", f"safe.directory={root.resolve()}", "--no-optional-locks")
+    return subprocess.check_output(["git", *options, *args])
+
+
+def list_changes(root: Path) -> str:
+    """Return a line for each file that has been changed or added since the commit."""
+    return _git(root, "status", "--porcelain").decode(errors="replace").rstrip()
+
+
 def committed_sources(root: Path) -> Sources | None:
-    """Return the hashes of the committed files, or None if a file has been changed or added since the commit."""
-
-    def git(*args: str) -> bytes:
-        options = ("-C", str(root), "-c", f"safe.directory={root.resolve()}", "--no-optional-locks")
-        return subprocess.check_output(["git", *options, *args])
-
-    if git("status", "--porcelain"):
+    """Return the hashes of the committed files, or None if there are uncommitted changes."""
+    if list_changes(root):
         return None
     code, prose = hashlib.sha256(), hashlib.sha256()
-    for entry in git("ls-tree", "-r", "-z", "HEAD").split(b"\0"):
+    for entry in _git(root, "ls-tree", "-r", "-z", "HEAD").split(b"\0"):
         name = entry.partition(b"\t")[2]
         is_prose = name.endswith(b".md") and (name.startswith(b"docs/") or b"/" not in name)
         (prose if is_prose else code).update(entry + b"\0")

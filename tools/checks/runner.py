@@ -21,8 +21,9 @@ from tools.checks.results import (
     StepLog,
     committed_sources,
     latest_outcome,
+    list_changes,
 )
-from tools.checks.steps import BUILD, CI, RUN_ALONE, SIZES, USE_PACKAGES, log_name, step_log
+from tools.checks.steps import BUILD, CI, RUN_ALONE, SIZES, USE_PACKAGES, step_log
 
 _INHERITED_SETTINGS = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "MARKS", "MINUTES", "SEED", "SUITES", "STEPS")
 """The prefixes of the variables that could change which tests a step runs."""
@@ -53,7 +54,7 @@ class Runner:
         """
 
         def rank(name: str) -> float:
-            latest = latest_outcome(self.root, log_name(self.kind, name))
+            latest = latest_outcome(self.root, f"{self.kind}.{name}")
             if self.kind != "rotation":
                 return -1 if name == BUILD else latest is None or latest.passed
             return latest.time if latest else 0
@@ -118,7 +119,8 @@ class Runner:
             if committed_sources(self.root) != self.sources:
                 self._stopping.set()
                 self.log(name).path.unlink(missing_ok=True)
-                raise SystemExit(f"checks: files changed during '{name}', so its results are void; see 'git status'")
+                changes = list_changes(self.root)
+                raise SystemExit(f"checks: files changed during '{name}', so its results are void:\n{changes}")
         self.log(name).append(Result(passed, time.monotonic() - began, selection=self.sources.prose))
         return passed
 
@@ -128,7 +130,7 @@ class Runner:
             log = self.log(name)
             if outcome := log.outcome():
                 yield _format(outcome, name)
-            elif earlier := latest_outcome(self.root, log_name(self.kind, name)):
+            elif earlier := latest_outcome(self.root, f"{self.kind}.{name}"):
                 day = time.strftime("%F", time.gmtime(earlier.time))
                 yield f"{'to do':<17}{name} ({'passed' if earlier.passed else 'FAILED'} on other sources, {day})"
             else:

@@ -11,7 +11,7 @@ from pathlib import Path
 from tools.checks.results import Sources, StepLog, committed_sources, results_dir
 
 CI = {step: step for step in ("web-and-docs", "integration", "lab", "browser", "overload")}
-"""What CI runs after ``make test``. The release check shares the results of these steps."""
+"""What CI runs after ``make test``."""
 
 BUILD = "packages"
 """The step that always comes first. It replaces the web manager's page, so it must not run beside a test."""
@@ -84,12 +84,8 @@ READ_NO_PROSE = frozenset({"lifecycle", "postgresql-faults", "sim", "powercuts"}
 KINDS = {"ci": CI, "release": RELEASE, "rotation": ROTATION}
 
 
-def log_name(kind: str, step: str) -> str:
-    return f"{'ci' if step in CI else kind}.{step}"
-
-
 def step_log(root: Path, sources: Sources, kind: str, step: str) -> StepLog:
-    path = results_dir(root) / sources.code / f"{log_name(kind, step)}.jsonl"
+    path = results_dir(root) / sources.code / f"{kind}.{step}.jsonl"
     return StepLog(path, None if step in READ_NO_PROSE else sources.prose)
 
 
