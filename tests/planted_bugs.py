@@ -76,8 +76,8 @@ BUGS = {
     ),
     "intent-log-unsynced": Bug(
         "directories/storage/write_intent_log.py",
-        "os.fdatasync(self._fd)",
-        "pass",
+        "os.fdatasync(self._fd)\n        self._end +=",
+        "self._end +=",
         "integration/directories/kernel/test_durability.py",
     ),
     "fast-path-unsynced": Bug(
