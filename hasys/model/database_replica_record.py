@@ -115,7 +115,10 @@ class ReplicaRecord:
     acknowledgements: int = 0
     """The number of ``standbys`` that have each acknowledged commit."""
     sealed: bool = False
-    """Whether one of ``standbys`` has begun to take over, so that no standby may stream from the primary."""
+    """Whether one of ``standbys`` has begun to take over, so that no standby may stream from the primary.
+
+    For a volume, whether the primary's disk has failed, so that only ``partner`` has every write.
+    """
     owner: str = ""
     """With two nodes and no witness, the node that may change the record without the store."""
     requester: str = ""

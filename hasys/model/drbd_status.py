@@ -183,6 +183,16 @@ class Volume:
         return join_texts("; ", problems)
 
 
+def explain_missed_writes(node: str, peer: str) -> str:
+    """Return why a node must not start alone after it has served from its peer's disk."""
+    return msg(
+        "drbd_status.missed_writes",
+        "the disk of {node} had failed, so only {peer} has the writes since then",
+        node=node,
+        peer=peer,
+    )
+
+
 def _stand_alone_message(peer: Peer) -> str:
     return msg(
         "drbd_status.stand_alone",

@@ -8,6 +8,7 @@ from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView, DatabaseReplica, Group
 from hasys.model.coded_messages import concat
 from hasys.model.database_replica_record import UNKNOWN_SYSTEM, ReplicaRecord
+from hasys.model.drbd_status import explain_missed_writes
 from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord, ResourceState
 from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP, take_from_lost_owner
 from hasys.placement import database_eligibility
@@ -158,6 +159,18 @@ class Volume(_RecordedReplicas, ReplicatedData):
             return self._stored.primary
         running = (r for r in self.group.resources if r.name == self.name and r.state is ResourceState.RUNNING)
         return next((report.node for report in running if self.group.is_resource_report_current(report)), "")
+
+    def _has_missed_writes(self, node: str) -> bool:
+        """Return whether the node has served from its peer's disk, and so has sealed the record."""
+        return self.is_recorded and self._stored.sealed and node == self._stored.primary
+
+    def explain_loss(self, node: str, view: ClusterView) -> str:
+        if self._has_missed_writes(node):
+            return concat(self.name, ": ", explain_missed_writes(node, self._stored.partner))
+        return super().explain_loss(node, view)
+
+    def find_obstacle(self, node: str, view: ClusterView) -> str:
+        return self.explain_loss(node, view) if self._has_missed_writes(node) else super().find_obstacle(node, view)
 
     @property
     def is_undecided(self) -> bool:

@@ -3,6 +3,9 @@
 DRBD alone cannot know this. A replica that lost its peer, or was powered off, considers itself up to date. DRBD's
 remedy is the ``fence-peer`` handler, which marks that replica as outdated but must reach its node exactly when that
 node is unreachable. The store needs only a majority, which the node that runs the group has.
+
+Likewise, a disk that fails cannot note that it has missed writes, and may work again after a reboot. A Primary that
+continues on its peer's disk therefore seals the record, until its own disk is up to date again.
 """
 
 from __future__ import annotations
@@ -12,8 +15,8 @@ from typing import Protocol
 
 import anyio
 
-from hasys.model.database_replica_record import Change, Lead, Pair
-from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
+from hasys.model.database_replica_record import Change, Lead, Pair, Seal
+from hasys.model.drbd_status import FAILED_DISK_STATES, UP_TO_DATE, Volume
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.resources.driver import ResourceInstance
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
@@ -49,13 +52,21 @@ class InSyncRecorder:
         """The other node that may take over according to the last record, or "" if there is none."""
         return self._store.record.partner
 
+    @property
+    def has_missed_writes(self) -> bool:
+        """Whether the record says that the local disk had failed, and that only the peer has the writes since."""
+        record = self._store.record
+        return record.sealed and (record.system, record.primary) == (self._uid, self._instance.node)
+
     async def update(self, volume: Volume) -> None:
         """Record in the store any change in which DRBD replicas are in sync, unless the store times out.
 
         Raise :class:`Refused` if another replica is authoritative.
         """
-        has_complete_peer = self.relies_on_peer or any(peer.is_in_sync for peer in volume.replicas)
-        self.relies_on_peer = has_complete_peer and volume.disk in FAILED_DISK_STATES
+        had_complete_peer = self.relies_on_peer or self.has_missed_writes
+        has_complete_peer = had_complete_peer or any(peer.is_in_sync for peer in volume.replicas)
+        is_catching_up = self.has_missed_writes and volume.disk != UP_TO_DATE
+        self.relies_on_peer = has_complete_peer and (volume.disk in FAILED_DISK_STATES or is_catching_up)
         with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
             while not await self._try_update_replica_record(volume):  # noqa: ASYNC110  # There is no event to wait for.
                 await anyio.sleep(RETRY_SECONDS)
@@ -82,9 +93,16 @@ class InSyncRecorder:
         system = self._uid if len(others) == 1 else ""  # One record cannot describe three replicas.
         if not system and not record.system:
             return
-        if (record.system, record.primary, record.epoch) != (system, self._instance.node, self._instance.epoch):
+        is_leading = (record.system, record.primary, record.epoch) == (
+            system,
+            self._instance.node,
+            self._instance.epoch,
+        )
+        if not is_leading or (record.sealed and volume.disk == UP_TO_DATE):
             yield Lead(record.number, system, 0)
         in_sync = self.relies_on_peer or any(peer.is_in_sync for peer in volume.replicas)
         in_sync_peer = others[0] if system and in_sync else ""
         if self._store.record.partner != in_sync_peer:
             yield Pair(in_sync_peer, 0)
+        if in_sync_peer and self.relies_on_peer and not self._store.record.sealed:
+            yield Seal()

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
 from hasys.model.coded_messages import concat, msg
-from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
+from hasys.model.drbd_status import FAILED_DISK_STATES, Volume, explain_missed_writes
 from hasys.model.errors import HasysError
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
@@ -120,6 +120,10 @@ class DrbdReplica:
             )
         if (error := volume.start_blocker()) or volume.is_primary:
             return error
+        # DRBD takes the disk for up to date until it has compared it with the peer's.
+        is_compared = any(peer.is_in_sync for peer in volume.replicas)
+        if self._recorder is not None and self._recorder.has_missed_writes and not is_compared:
+            return explain_missed_writes(self._context.instance.node, self._recorder.in_sync_peer)
         await self._context.wait_for_permit()
         try:
             error = await self._drbd.set_role("primary", self.resource, self._timeout)

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import anyio
 import pytest
 
+from hasys.model.cluster_view import Operation, OperationType
 from hasys.model.database_replica_record import Change, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.drbd_status import Peer, Volume
 from hasys.model.errors import NotFound, Refused, Unavailable
-from hasys.model.placement_records import GroupRecord
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.volume.in_sync_replicas import STORE_TIMEOUT_SECONDS, InSyncRecorder
 from hasys.resources.volume.replicated_volume import DrbdReplica
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.messages import english, pattern
+from tests.support.messages import english, has_message, pattern
+from tests.support.placement.directories import decide_for, make_group
 
 pytestmark = [pytest.mark.anyio, proves("B2")]
 
@@ -169,3 +171,44 @@ async def test_diskless_primary_keeps_the_peer_that_has_every_write(
     drbd.volume = DISCONNECTED
     await replica.record_and_check_sync_state()
     assert (failover_candidates(store), replica.relies_on_peer) == (["n1"], False)
+
+
+async def lose_local_disk() -> tuple[FakeRecordStore, FakeDrbd, DrbdReplica]:
+    store, drbd = FakeRecordStore(), FakeDrbd(IN_SYNC)
+    await (replica := make_replica(store, drbd)).promote(lambda reason: None)
+    drbd.volume = Volume("Primary", "Diskless", 4, IN_SYNC.peers)
+    await replica.record_and_check_sync_state()
+    return store, drbd, replica
+
+
+async def test_disk_that_works_again_after_a_reboot_is_not_promoted_without_its_peer() -> None:
+    store, _, _ = await lose_local_disk()
+    store.epoch += 1
+    with pytest.raises(PermanentError, match=pattern("drbd_status.missed_writes", node="n1", peer="n2")):
+        await make_replica(store, drbd := FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
+    assert (drbd.volume.role, store.record.partner) == ("Secondary", "n2")
+    await make_replica(store, FakeDrbd(IN_SYNC)).promote(lambda reason: None)
+    assert not store.record.sealed
+
+
+async def test_disk_counts_again_once_it_has_been_resynced() -> None:
+    store, drbd, replica = await lose_local_disk()
+    for disk, peers, is_sealed in (("Inconsistent", DISCONNECTED.peers, True), ("UpToDate", IN_SYNC.peers, False)):
+        drbd.volume = Volume("Primary", disk, 4, peers)
+        await replica.record_and_check_sync_state()
+        assert (store.record.sealed, store.record.partner) == (is_sealed, "n2")
+
+
+async def test_node_whose_disk_had_failed_starts_alone_only_if_the_loss_is_accepted() -> None:
+    store, _, _ = await lose_local_disk()
+    stored = GroupRecord(Assignment("", 1), Phase.STOPPED, copies={"data": store.record})
+    group = replace(make_group(reports={}, has_directories=False, record=stored), volumes=frozenset({"data"}))
+    assert decide_for(group).groups["shop"].assignment.node == "n2"
+    failover = Operation("op", OperationType.FAILOVER, group="shop", node="n1")
+    waiting = decide_for(group, failover, unreachable="n2").groups["shop"]
+    assert waiting.assignment.node == ""
+    assert has_message(waiting.reason, "drbd_status.missed_writes", node="n1", peer="n2")
+    decision = decide_for(group, replace(failover, accept_loss=True), unreachable="n2")
+    forced = decision.groups["shop"]
+    assert (forced.assignment.node, forced.copies["data"].sealed) == ("n1", False)
+    assert "CommitsGivenUp" in [event.reason for event in decision.events]
