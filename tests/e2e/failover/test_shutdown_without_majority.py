@@ -14,13 +14,14 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import until
+from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS
 from hasys.linux import cgroup
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.gateway_services import WAIT_SECONDS
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.replicated_directory import PATH, mount_node_disks
 from tests.support.lab.router import GATEWAY_OPTIONS, Router
-from tests.support.messages import has_message
+from tests.support.messages import english, has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -185,3 +186,40 @@ def test_saved_state_is_quarantined_after_a_failover(topology: str) -> None:
         assert (directory / "state").read_text() == ""
         assert [file.read_text().split() for file in directory.glob(".hasys/kept-*/**/*state")] == [["isolated"]]
         site.wait_for_event("replica.diverged")
+
+
+@pytest.mark.deep
+def test_last_of_three_voters_stops_its_program_and_starts_it_again() -> None:
+    with start_site("witness") as site:
+        site.lab.power_off("w")
+        active = english("last_node.active", node="w")
+        site.cluster.wait_now(lambda status: status["cluster"]["lastNode"] == active, 2 * WAIT_SECONDS, active)
+        site.lab.power_off("n2")
+        site.shut_down("n1")
+        site.boot("n1")
+        assert site.wait_for_start("n1") == ["saved"]
+
+
+@pytest.mark.deep
+def test_frozen_program_that_hangs_in_its_stop_is_killed_and_reported() -> None:
+    with start_site() as site:
+        run = {"command": ["sh", "-c", "trap '' TERM; sleep 600"], "stopTimeout": "2s"}
+        site.cluster.apply(application_manifest([], name="stuck", extra={"run": run, "after": ["web-app"]}))
+        until(lambda: site.cluster.machine("n1").processes("600"), WAIT_SECONDS, "the second program")
+        site.cluster.wait_redundant("web", WAIT_SECONDS)
+        site.cut_off("n1", "n2")
+        site.shut_down("n1", "n2")
+        site.boot("n1", "n2")
+        assert site.wait_for_start("n1") == ["isolated"]
+        site.wait_for_event("application.killed_after_signal")
+
+
+@pytest.mark.deep
+def test_long_freeze_ends_with_an_orderly_stop() -> None:
+    with start_site() as site:
+        site.cut_off("n1", "n2")
+        first = site.cluster.machine("n1")
+        (first.root / "run/loaded").unlink()
+        until(lambda: has_message(first.tail(), "frozen_stop.done"), MAX_FROZEN_SECONDS, "the stop", every=1)
+        site.lab.heal()
+        assert site.wait_for_start(site.cluster.wait_redundant("web", WAIT_SECONDS)) == ["isolated"]
