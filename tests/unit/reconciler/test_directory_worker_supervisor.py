@@ -378,3 +378,19 @@ async def test_secondary_exits_before_a_shutdown_unmounts_its_view(
     await manager.before_agent_exit()
     assert [call.args for call in worker.send.await_args_list] == [(control_protocol.Stop(),)] * stops
     assert supervisor._is_held_stopped == stops
+
+
+async def test_locked_directory_does_not_hold_back_the_request_that_unlocks_it(monkeypatch, supervisor):
+    """A program that creates a file keeps its directory locked until the lost replica has been dropped."""
+    unlocked = anyio.Event()
+
+    async def read_mount(function, paths):
+        await unlocked.wait()
+        return True if function is mount_points.has_files else {}
+
+    monkeypatch.setattr(anyio.to_thread, "run_sync", read_mount)
+    async with anyio.create_task_group() as supervisor._context.tasks:
+        with anyio.fail_after(2 * RETRY_SECONDS):
+            await supervisor._inspect_contents_and_owners(control_protocol.State(Role.WRITING))
+        unlocked.set()
+    assert supervisor._has_files

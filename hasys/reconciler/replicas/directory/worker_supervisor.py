@@ -887,11 +887,25 @@ class WorkerSupervisor:
     async def _inspect_contents_and_owners(self, state: State) -> None:
         """Check whether the directories contain files and who owns them, if the role or generation has changed."""
         key = state.role, state.notes.copies.generation if state.notes is not None else 0
-        if state.role != Role.IDLE and key != self._inspected:
-            self._inspected, paths = key, [directory.spec.path for directory in self.directories()]
-            excluded = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
-            self._has_files = await to_thread.run_sync(mount_points.has_files, excluded)
-            self._owners = await to_thread.run_sync(mount_points.owner_names, paths)
+        if state.role == Role.IDLE or key == self._inspected:
+            return
+        self._inspected, done = key, anyio.Event()
+        excluded = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
+
+        async def inspect() -> None:
+            has_files = await to_thread.run_sync(mount_points.has_files, excluded)
+            owners = await to_thread.run_sync(mount_points.owner_names, list(excluded))
+            if key == self._inspected:
+                self._has_files, self._owners = has_files, owners
+            done.set()
+
+        if state.role not in (Role.WRITING, Role.ENDING):
+            await inspect()
+            return
+        # A program's change locks its directory, and may be waiting for a request that follows this message.
+        self._context.tasks.start_soon(inspect)
+        with anyio.move_on_after(RETRY_SECONDS):
+            await done.wait()
 
     async def _answer_store_request(self, query: control_protocol.StoreRequest) -> None:
         answer = await self._requests.handle(query, self.state, self._epoch)
