@@ -10,7 +10,9 @@ import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
 
+from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.linux import file_attributes, selinux
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
@@ -72,13 +74,23 @@ async def _write_file(entry: Entry, path: str, head: bytes, channel: Reader, lin
                 return
         # After a power loss the next run repairs a file, unless it accepts any content there.
         with replacing(place, durable=not entry.is_required or path.startswith(CONFIG_TREES)) as file:
-            file.write(head)
+            _append(file, head)
             if head and len(head) == _first_length(entry):
                 async for part in channel.stream(entry.path, len(head)):
-                    file.write(part)
+                    _append(file, part)
+            file.truncate()
             file.flush()
             _set_permissions(file.fileno(), entry)
             os.utime(file.fileno(), ns=(entry.modified_ns, entry.modified_ns))
+
+
+def _append(file: BinaryIO, data: bytes) -> None:
+    """Write at the current position, and leave holes for pages of zeros."""
+    start = file.tell()
+    for offset, run in nonzero_page_runs(data):
+        file.seek(start + offset)
+        file.write(run)
+    file.seek(start + len(data))
 
 
 def _first_length(entry: Entry) -> int:

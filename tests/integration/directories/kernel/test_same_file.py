@@ -19,10 +19,12 @@ from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE
 from hasys.drill.clone import DirectoryClone
 from hasys.model.message_codes import DIFFERENT, SAME
 from hasys.model.snapshots import Snapshot
+from hasys.node.preparation.file_copy import copy_files
 from hasys.node.volumes.tree_copy import TreeCopy
 from hasys.restore.mirror import Mirror
 from hasys.restore.objects import opened
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
+from tests.integration.node.test_preparation_files import Source
 from tests.support.backups.repositories import connect, create_repository
 from tests.support.directories.clones import open_on_disk, read_result, start_clone
 from tests.support.directories.environment import (
@@ -195,6 +197,20 @@ def test_local_copy(disk: Path, copy: Callable[[Path, Path], None]) -> None:
         set_rows(disk / "table", shift)
         copy(disk / "table", disk / "copy")
         assert_same(disk / "table", disk / "copy")
+
+
+def test_copy_of_the_software_to_a_standby(disk: Path, plain: Path) -> None:
+    create_table(disk / "table")
+    source = Source(disk / "table")
+    anyio.run(copy_files, source.plan(), source, print)
+    found = differences(plain, disk / "table", without={"fifo", "socket", "character", "block"})
+    assert not {key: text for key, text in found.items() if not _is_beyond_a_blueprint(*key)}
+
+
+def _is_beyond_a_blueprint(name: str, key: str) -> bool:
+    """A blueprint has no special files and no trusted attributes, and the times and links only of regular files."""
+    is_regular = name.rpartition("/")[2].removeprefix("link-").startswith(("empty", "small", "large", "sparse"))
+    return "fifo" in name or key == "trusted.note" or (key in ("time", "links") and not is_regular)
 
 
 def test_clone_without_a_worker(disk: Path) -> None:
