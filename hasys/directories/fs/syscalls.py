@@ -8,13 +8,12 @@ import fcntl
 import os
 import platform
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from struct import Struct
 
-from hasys.linux.file_attributes import set_attributes
 from hasys.linux.procfs import mount_id
 from hasys.model.coded_messages import msg
 
@@ -274,23 +273,11 @@ def set_xattr(target: int | bytes, name: bytes, value: bytes) -> None:
     try:
         os.setxattr(target, name, value)
     except OSError as error:
-        raise _xattr_error(error, os.fsdecode(name), value) from error
+        raise xattr_error(error, os.fsdecode(name), value) from error
 
 
-def set_initial_attributes(
-    target: int | bytes, uid: int, gid: int, mode: int, xattrs: Iterable[tuple[bytes, bytes]], mtime: int
-) -> None:
-    """Give a new object of a replica its attributes, after its data. Errors are like those of :func:`set_xattr`."""
-    values = {os.fsdecode(name): value for name, value in xattrs}
-    try:
-        set_attributes(target, uid=uid, gid=gid, mode=mode, xattrs=values, times=(mtime, mtime))
-    except OSError as error:
-        if error.filename2 is None:
-            raise
-        raise _xattr_error(error, error.filename2, values[error.filename2]) from error
-
-
-def _xattr_error(error: OSError, name: str, value: bytes) -> OSError:
+def xattr_error(error: OSError, name: str, value: bytes) -> OSError:
+    """Return an error that names the extended attribute which could not be set."""
     message = msg(
         "directory_replica.xattr_failed",
         "{output}: cannot set extended attribute {name} ({count} bytes)",

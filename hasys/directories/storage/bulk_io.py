@@ -25,6 +25,7 @@ from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.directories.storage.writeback import Writeback
+from hasys.linux.file_attributes import set_attributes
 from hasys.model.directory_exclusions import EXCLUDED, Excluded, Exclusion, child_exclusion
 
 Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
@@ -184,7 +185,7 @@ class BulkIO:
                 end = offset + len(run)
             if end < len(data):
                 os.ftruncate(fd, len(data))
-            fs_syscalls.set_initial_attributes(
+            set_initial_attributes(
                 fd, attributes.uid or 0, attributes.gid or 0, state.mode, state.xattrs, attributes.mtime or 0
             )
         except OSError:
@@ -247,6 +248,19 @@ def replicated_names(directory: int, exclusion: Exclusion, is_root: bool, direct
     else:
         names = os.listdir(path)
     return [name for name in names if name not in RESERVED_NAMES] if is_root else names
+
+
+def set_initial_attributes(
+    target: int | bytes, uid: int, gid: int, mode: int, xattrs: Iterable[tuple[bytes, bytes]], mtime: int
+) -> None:
+    """Give a new object of a replica its attributes, after its data. Raises ``OSError``."""
+    values = {os.fsdecode(name): value for name, value in xattrs}
+    try:
+        set_attributes(target, uid=uid, gid=gid, mode=mode, xattrs=values, times=(mtime, mtime))
+    except OSError as error:
+        if error.filename2 is None:
+            raise
+        raise fs_syscalls.xattr_error(error, error.filename2, values[error.filename2]) from error
 
 
 def _read_id_xattr(target: int | bytes, follow: bool) -> bytes:

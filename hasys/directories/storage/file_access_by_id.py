@@ -50,7 +50,7 @@ from hasys.directories.protocol.storage_interfaces import (
     ObjectState,
 )
 from hasys.directories.storage.background_reads import BackgroundReads, read_data, read_layout
-from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
+from hasys.directories.storage.bulk_io import BulkIO, read_xattrs, set_initial_attributes
 from hasys.directories.storage.excluded_files import ExcludedFileBackup, contains_excluded
 from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
@@ -320,7 +320,7 @@ class DiskStore:
         create(directory, name, change.mode, change.device, change.target)
         try:
             node, _ = self.tree.lookup(parent, name)
-            fs_syscalls.set_initial_attributes(
+            set_initial_attributes(
                 self.tree.fd_or_path(node), change.uid, change.gid, change.mode, change.xattrs, change.mtime
             )
             id_value = self.tree.id_xattr_value(node, change.id)
