@@ -134,6 +134,10 @@ def test_files_and_database_of_one_group_return_only_together() -> None:
             assert has_message(refusal, "quarantine_restore.mixture")
             assert other in refusal
 
+        (differences,) = find_entries(pair, "n1", "/kept-")  # The steps that its refusal advises.
+        check(pair, "n1", "data", "quarantine", "export", differences, "/run/found", *config(pair, "n1"))
+        assert pair.cluster.machine("n1").run("cat", "/run/found/edited").strip() == "n1"
+
         way_back = put_back(pair, "db", entries)
         assert (list_files(pair, "n1"), of_n1 - database.stored("n1")) == (files_of_n1, set())
         assert pair.settle() == ("n1", "n2")
