@@ -2943,6 +2943,7 @@ class GroupView(_message.Message):
     DIFFERENCES_FIELD_NUMBER: _builtins.int
     ONLY_DIFFERENCES_FIELD_NUMBER: _builtins.int
     NOTABLE_DIFFERENCES_FIELD_NUMBER: _builtins.int
+    UNCOMPARED_FIELD_NUMBER: _builtins.int
     SEATS_FIELD_NUMBER: _builtins.int
     HELD_BY_FIELD_NUMBER: _builtins.int
     FORCED_FIELD_NUMBER: _builtins.int
@@ -3040,6 +3041,10 @@ class GroupView(_message.Message):
         """For each node with differences from the Active that would break the service and are not accepted, a summary."""
 
     @_builtins.property
+    def uncompared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For a redundant group: the nodes that the current leader has yet to compare with the Active. They may still differ."""
+
+    @_builtins.property
     def seats(self) -> _containers.RepeatedCompositeFieldContainer[Global___SeatView]:
         """For a farm: the instance on each of its nodes."""
 
@@ -3086,6 +3091,7 @@ class GroupView(_message.Message):
         differences: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         only_differences: _builtins.bool = ...,
         notable_differences: _builtins.int = ...,
+        uncompared: _abc.Iterable[_builtins.str] | None = ...,
         seats: _abc.Iterable[Global___SeatView] | None = ...,
         held_by: _builtins.str = ...,
         forced: _builtins.bool = ...,
@@ -3096,7 +3102,7 @@ class GroupView(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "stopped", b"stopped", "uncompared", b"uncompared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

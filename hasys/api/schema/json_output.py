@@ -182,6 +182,7 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         **({"differences": dict(sorted(group.differences.items()))} if group.differences else {}),
         **({"onlyDifferences": True} if group.only_differences else {}),
         **({"notableDifferences": group.notable_differences} if group.notable_differences else {}),
+        **({"uncompared": list(group.uncompared)} if group.uncompared else {}),
         **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
         **({"sandbox": drill_json(group.sandbox)} if group.HasField("sandbox") else {}),
         **({"proofs": proofs_json(group.proof)} if group.HasField("proof") else {}),

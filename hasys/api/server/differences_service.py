@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import math
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -41,6 +42,8 @@ JOB_ALERT_DELAY_SECONDS = 60.0
 MAX_ATTEMPTS = 5
 MAX_REASON_CHARS = 256
 MAX_EVENT_KEYS = 5
+_PROGRAM_KINDS = ("Application", "Command", "Database", "OcfResource", "Pooler", "PostgreSQL", "Share", "SystemdUnit")
+"""The kinds for which the agents always report facts. For other groups, only the first report shows that they will."""
 
 
 @dataclass(slots=True)
@@ -54,6 +57,10 @@ class _GroupReports:
     """Identifies the inputs of the last comparison, which is repeated only if they change."""
     keys: list[str] = field(default_factory=list)
     keys_version: str = ""
+    examined: dict[str, str] = field(default_factory=dict)
+    """The version of the keys that each node has examined."""
+    first_compared: dict[str, int] = field(default_factory=dict)
+    """The revision of the store that includes the result of each node's first complete comparison."""
     first_seen: dict[str, float] = field(default_factory=dict)
     """The time at which each difference that is held back appeared."""
     job_alert_at: float | None = None
@@ -100,6 +107,21 @@ class DifferencesService:
             )
             set_prose(view, message=item.message)
         return response
+
+    def list_uncompared(self, view: api.GroupView, revision: int) -> list[str]:
+        """Return the nodes of a redundant group whose first comparison is not part of the status at ``revision``.
+
+        They do not count against the redundancy. They can take over, and every new leader starts without reports.
+        """
+        group = self._machine.group(view.name)
+        if group is None or not view.redundant or self._machine.cluster_level < cluster_level.ROUTINE_OPERATIONS:
+            return []
+        reports, active = self._current_reports(group), differences.reference_node(group)
+        nodes = sorted(node for node, role in view.nodes.items() if role in ("Active", "Standby") and node != active)
+        nodes = [node for node in nodes if reports.first_compared.get(node, math.inf) > revision]
+        if not nodes or group.metadata.owner:
+            return []
+        return nodes if reports.facts or any(self._machine.list(kind, view.name) for kind in _PROGRAM_KINDS) else []
 
     async def accept(self, request: api.AcceptDifferencesRequest, call: CallContext) -> api.DifferencesResponse:
         """Accept differences as they are now, or revoke their acceptance, and return the new list."""
@@ -185,16 +207,22 @@ class DifferencesService:
             reports.facts[node].CopyFrom(report)
         elif node not in reports.facts or reports.facts[node].version != report.version:
             return False
-        reports.received_at[node] = self._clock()
+        reports.received_at[node], reports.examined[node] = self._clock(), report.keys_version
         return True
 
     async def _compare(self, stored: pb.Group, reports: _GroupReports, call: CallContext, part: int) -> None:
         """Store the differences of a group if they have changed."""
-        inputs = stored.metadata.resource_version, {node: facts.version for node, facts in reports.facts.items()}
+        versions = {node: (facts.version, reports.examined[node]) for node, facts in reports.facts.items()}
+        inputs = stored.metadata.resource_version, versions
         if inputs == reports.compared:
             return
         reports.keys = sorted(difference_updates.wanted_keys(stored, reports.facts))
         reports.keys_version = sha256("\n".join(reports.keys).encode()).hexdigest()[:16] if reports.keys else ""
+        complete = [
+            node
+            for node, report in reports.facts.items()
+            if reports.examined[node] == reports.keys_version or all(key in report.facts for key in reports.keys)
+        ]
         group = _copy(stored)
         difference_updates.update_differences(group, reports.facts)
         databases = [obj.postgresql for obj in self._machine.list("PostgreSQL", group.metadata.name)]
@@ -202,6 +230,8 @@ class DifferencesService:
         with suppress(Conflict, NotFound):  # The group has changed, and the next exchange compares it again.
             await self._store(group, [], call, part)
             reports.compared = None if is_settling or reports.job_alert_at is not None else inputs
+            if differences.reference_node(group) in complete:
+                reports.first_compared = dict.fromkeys(complete, self._machine.revision) | reports.first_compared
         await asyncio.sleep(0)  # A node can have many groups, and this process also sends heartbeats.
 
     async def _store(self, group: pb.Group, events: Iterable[pb.Event], call: CallContext, part: int) -> None:
@@ -234,7 +264,8 @@ class DifferencesService:
         reports = self._reports[name]
         for node, received_at in list(reports.received_at.items()):
             if node not in members or self._clock() - received_at > REPORT_LIFETIME_SECONDS:
-                del reports.facts[node], reports.received_at[node]
+                del reports.facts[node], reports.received_at[node], reports.examined[node]
+                reports.first_compared.pop(node, None)
         return reports
 
     def _require_group(self, name: str) -> pb.Group:

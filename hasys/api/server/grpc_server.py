@@ -119,8 +119,13 @@ class ApiServer:
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()
+        differences = DifferencesService(machine, writer, config.lease_secret)
         self._status = StatusService(
-            machine, status_source, streams, LocalGroupStatusReader(config, machine).add_to_status
+            machine,
+            status_source,
+            streams,
+            LocalGroupStatusReader(config, machine).add_to_status,
+            differences.list_uncompared,
         )
         metrics = metrics or StoreMetrics(lambda: 0.0)
         self._node_watches = NodeWatches(machine)
@@ -142,7 +147,7 @@ class ApiServer:
             "Adoptions": AdoptionsService(machine, writer, resources),
             "Operations": OperationsService(machine, writer, self._commands),
             "Status": self._status,
-            "Differences": DifferencesService(machine, writer, config.lease_secret),
+            "Differences": differences,
         }
         served = [method for name, service in services.items() for method in service_methods(service, name)]
         self._authorizer = Authorizer(machine, writer, self.is_leader)

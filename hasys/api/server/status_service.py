@@ -53,9 +53,11 @@ class StatusService:
         source: StatusBuilder,
         streams: StreamLimiter,
         add_local_groups: Callable[[api_pb2.StatusResponse, str], Awaitable[None]] | None = None,
+        list_uncompared: Callable[[api_pb2.GroupView, int], list[str]] = lambda view, revision: [],
     ) -> None:
         """``add_local_groups`` completes a status without a majority with the groups that run on this node."""
         self._add_local_groups = add_local_groups
+        self._list_uncompared = list_uncompared
         self._machine = machine
         self._source = source
         self._streams = streams
@@ -156,13 +158,19 @@ class StatusService:
 
     async def _build_status(self, group: str) -> api_pb2.StatusResponse:
         status, slice_start = api_pb2.StatusResponse(), time.monotonic()
-        for _ in self._source(status, group):
+        for _ in self._fill_status(status, group):
             if time.monotonic() - slice_start >= SLICE_SECONDS:
                 await asyncio.sleep(0)
                 slice_start = time.monotonic()
         if not status.cluster.quorum and self._add_local_groups is not None:
             await self._add_local_groups(status, group)
         return status
+
+    def _fill_status(self, status: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+        yield from self._source(status, group)
+        for view in status.groups:
+            view.uncompared.extend(self._list_uncompared(view, status.resource_version))
+            yield
 
     def notify_change(self) -> None:
         """Invalidate the last sample and wake the streams.

@@ -415,6 +415,8 @@ def _redundancy_notes(group: api.GroupView) -> str:
     if not group.redundant and (group.active or not group.reason):
         cause = get_prose(group, "alone") if group.alone not in group.reason else ""
         notes.append(concat(NOT_REDUNDANT, ": ", cause) if cause else NOT_REDUNDANT)
+    if group.uncompared:
+        notes.append(msg("status_view.uncompared", "comparison pending for {nodes}", nodes=", ".join(group.uncompared)))
     for node, obstacle in get_prose(group, "hindered").items():
         note = concat(node, ": ", obstacle)
         if note not in "; ".join([group.reason, *notes]):

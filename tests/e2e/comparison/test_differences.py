@@ -30,7 +30,12 @@ def test_difference_is_reported_but_does_not_prevent_failover() -> None:
         cluster.apply(MANIFEST)
         cluster.wait_running("shop", "n1")
 
-        status = cluster.wait(lambda s: group_of(s, "shop").get("onlyDifferences"), 60, "the difference")
+        def shows_difference(status: dict[str, Any]) -> bool:
+            group = group_of(status, "shop")
+            assert not group["redundant"] or group.get("uncompared") == ["n2"]
+            return bool(group.get("onlyDifferences"))
+
+        status = cluster.wait(shows_difference, 60, "the difference")
         assert not group_of(status, "shop")["redundant"]
         assert [(item["key"], item["node"], item["severity"], item["message"]) for item in differences(cluster)] == [
             (KEY, "n2", "Breaking", "bind-address 127.0.0.1 on n2, 0.0.0.0 on n1; password differs")
@@ -40,6 +45,7 @@ def test_difference_is_reported_but_does_not_prevent_failover() -> None:
 
         assert differences(cluster, "--accept", KEY)[0]["accepted"]
         cluster.wait_redundant("shop")
+        cluster.wait(lambda s: "uncompared" not in group_of(s, "shop"), 60, "the end of the first comparison")
         assert not differences(cluster, "--revoke", KEY)[0]["accepted"]
         assert KEY in cluster.hasys("switchover", "shop", "--dry-run")
 

@@ -70,6 +70,13 @@ class Leader:
     async def rows(self) -> list[tuple[str, str, str]]:
         return [(d.key, d.node, "Accepted" if d.accepted else d.severity) for d in (await self.get()).differences]
 
+    def uncompared(self, revision: int | None = None) -> list[str]:
+        view = api.GroupView(name="web", redundant=True, nodes={"n1": "Active", "n2": "Standby"})
+        return self.service.list_uncompared(view, self.log.machine.revision if revision is None else revision)
+
+    def add_program(self) -> None:
+        self.log.must_put(pb.Object(systemd_unit={"metadata": {"name": "app", "group": "web"}}))
+
     def events(self) -> list[str]:
         return [obj.event.reason for obj in self.log.machine.list("Event")]
 
@@ -98,6 +105,34 @@ async def test_key_is_compared_only_after_the_other_node_has_examined_it(leader:
     assert await leader.rows() == []
     await leader.report("n2", {KEY: pb.Fact()}, discovered={})
     assert await leader.rows() == [(KEY, "n2", "Breaking")]
+
+
+async def test_standby_is_uncompared_until_it_has_examined_the_keys_of_the_active(leader: Leader) -> None:
+    leader.add_program()
+    assert leader.uncompared() == ["n2"]
+    await leader.report("n2", {})
+    assert leader.uncompared() == ["n2"]
+    await leader.report("n1", {KEY: file("a")})
+    assert leader.uncompared() == ["n2"]
+    await leader.report("n2", {KEY: file("a")}, discovered={})
+    assert leader.uncompared() == []
+
+
+async def test_status_from_before_a_difference_was_stored_shows_the_standby_as_uncompared(leader: Leader) -> None:
+    leader.add_program()
+    revision = leader.log.machine.revision
+    await differ(leader)
+    assert (leader.uncompared(revision), leader.uncompared()) == (["n2"], [])
+
+
+async def test_no_comparison_is_pending_without_a_program(leader: Leader) -> None:
+    assert leader.uncompared() == []
+
+
+async def test_no_comparison_is_pending_among_versions_that_do_not_compare(tmp_path: Path) -> None:
+    leader = Leader(tmp_path, level=ROUTINE_OPERATIONS - 1)
+    leader.add_program()
+    assert leader.uncompared() == []
 
 
 async def test_one_event_announces_a_difference_and_one_its_end(leader: Leader) -> None:

@@ -73,6 +73,13 @@ def test_status_without_quorum_needs_no_root(hasys: Run, cluster: FakeCluster, m
     assert has_message(hasys("status").stdout, "status_view.no_quorum_leases_expire")
 
 
+def test_pending_comparison_is_shown(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.view = contract_view()
+    cluster.view.groups[0].uncompared.append("n2")
+    assert json.loads(hasys("status", "-o", "json").stdout)["groups"][0]["uncompared"] == ["n2"]
+    assert has_message(hasys("status").stdout, "status_view.uncompared", nodes="n2")
+
+
 def test_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
     cluster.view.cluster.policy = "safe"
