@@ -1,47 +1,22 @@
 """Survey a tree, put another in its place, and restore the first from the blueprint."""
 
 import os
-import shutil
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.model.preparation import Needs
-from hasys.node.preparation.blueprint import GROUP, USER, Blueprint
-from hasys.node.preparation.channel import Channel
+from hasys.node.preparation.blueprint import GROUP, USER
 from hasys.node.preparation.file_copy import copy_files
-from hasys.node.preparation.file_plan import FilePlan, plan_files
-from hasys.node.preparation.file_survey import FileSurvey
 from hasys.node.preparation.renumbering import change_owners
 from hasys.util.offers import MAX_READ_BYTES
 from tests.support.messages import pattern
-from tests.support.surveyed_files import NO_PACKAGES, open_files, write
+from tests.support.offered_tree import Source
+from tests.support.surveyed_files import open_files, write
 
 pytestmark = pytest.mark.anyio
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
-
-
-class Source(Channel):
-    """The offer of a tree, which is then deleted."""
-
-    def __init__(self, root: Path, *excluded: Path, **fields: Any) -> None:
-        survey = FileSurvey(open_files("n1", *excluded), NO_PACKAGES)
-        survey.add_tree(str(root))
-        entries = tuple(entry for _, entry in sorted(survey.entries.items()))
-        self.blueprint = Blueprint.decode(Blueprint(Needs("web", "n1"), entries=entries, **fields).encode())
-        self.contents = {entry.path: Path(entry.path).read_bytes() for entry in entries if entry.type == "file"}
-        shutil.rmtree(root)
-
-    async def read(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | None]:
-        assert sum(length for *_, length in ranges) <= MAX_READ_BYTES
-        return [self.contents[path][offset : offset + length] for path, offset, length in ranges]
-
-    def plan(self) -> FilePlan:
-        return plan_files(self.blueprint, open_files("n2"), NO_PACKAGES, ())
 
 
 async def test_tree_arrives_with_links_modes_and_attributes(tmp_path: Path) -> None:

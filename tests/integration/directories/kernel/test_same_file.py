@@ -24,7 +24,6 @@ from hasys.node.volumes.tree_copy import TreeCopy
 from hasys.restore.mirror import Mirror
 from hasys.restore.objects import opened
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
-from tests.integration.node.test_preparation_files import Source
 from tests.support.backups.repositories import connect, create_repository
 from tests.support.directories.clones import open_on_disk, read_result, start_clone
 from tests.support.directories.environment import (
@@ -35,6 +34,7 @@ from tests.support.directories.environment import (
     wait_until,
 )
 from tests.support.file_table import DEFAULT_ACL, acl, assert_same, create_table, differences, set_rows
+from tests.support.offered_tree import Source
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 DISK_MEGABYTES = 400
