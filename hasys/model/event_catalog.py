@@ -707,7 +707,7 @@ _REASONS = (
         meaning="In asynchronous mode, a failover loses the commits that had not reached a standby.",
         advice="When the former primary returns, hasys quarantines its data if it has such commits; `hasys data "
         "quarantine list` on that node shows the entry, and `hasys data restore GROUP --quarantine ID` puts a "
-        "database back. Among promotable resources, only Redis and MySQL get one, if there is ample space.",
+        "database back. Among promotable resources, only Redis and MySQL get one.",
     ),
     EventReason(
         "DataRestored", W, "the directories of {group} were restored on {node}: {cause}",
