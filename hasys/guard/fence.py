@@ -21,7 +21,6 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from hasys.directories.fuse import mount as fuse
@@ -37,7 +36,7 @@ from hasys.guard.fence_plan_entries import (
 )
 from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.guard.state_file import AgentProcess, StoredPlan
-from hasys.linux import announced_routes, cgroup, source_routes
+from hasys.linux import announced_routes, cgroup, cgroup_firewall, source_routes
 from hasys.linux.disks import process_holders
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
@@ -247,9 +246,9 @@ class LinuxMachine:
     def thaw_cgroup(self, path: str) -> None:
         cgroup.thaw(path)
 
-    def block_network(self, paths: Iterable[str]) -> ExitStack:
+    def block_network(self, paths: Collection[str]) -> cgroup_firewall.Firewall:
         """Block the network traffic of the matching cgroups until the result is closed."""
-        return cgroup.block_network(paths)
+        return cgroup_firewall.Firewall(paths)
 
     def has_unfrozen_processes(self, path: str) -> bool:
         return any(

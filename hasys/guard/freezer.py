@@ -11,7 +11,6 @@ import errno
 import os
 import time
 from collections.abc import Callable, Collection, Iterable
-from contextlib import ExitStack
 from dataclasses import replace
 
 from hasys.guard import undelivered_reports
@@ -22,6 +21,7 @@ from hasys.guard.state_file import PersistentState
 from hasys.guard.undelivered_reports import FenceReport
 from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.holder_actions import Effect
+from hasys.linux.cgroup_firewall import Firewall
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 
@@ -39,7 +39,7 @@ class Freezer:
         self._deps, self._state, self._block = deps, state, block
         self._cgroups: dict[str, list[str]] = {}
         """The cgroups that this guard froze. A container that its user had paused is not among them."""
-        self._firewalls: dict[str, ExitStack] = {}
+        self._firewalls: dict[str, Firewall] = {}
 
     def scope_of(self, group: str) -> FreezeScope:
         """Return when the group may be frozen. A mounted disk, for example, is written even by a frozen group."""
@@ -130,7 +130,8 @@ class Freezer:
 
     def on_fenced(self, group: str) -> None:
         """Unblock the group's cgroups, in which no process is left."""
-        self._firewalls.pop(group, ExitStack()).close()
+        if firewall := self._firewalls.pop(group, None):
+            firewall.close()
 
     def check(self) -> list[Effect]:
         """Verify that no other program has thawed a frozen group, or has started one of its units again."""

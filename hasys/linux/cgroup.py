@@ -1,4 +1,4 @@
-"""Locate, inspect, freeze, isolate and kill the control groups of one node.
+"""Locate, inspect, freeze and kill the control groups of one node.
 
 ``<mount>/hasys.<instance>/agent`` holds the agent and its helpers, and ``.../groups/<group>/<resource>`` holds the
 processes of a resource. ``<mount>`` is the hierarchy in which systemd tracks processes: that of version 2, or in
@@ -11,14 +11,12 @@ import contextlib
 import errno
 import os
 import signal
-import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from glob import glob
 from pathlib import Path
 
 from hasys.linux import procfs
 from hasys.linux.disks import process_holders
-from hasys.linux.syscalls import call_libc
 
 MOUNTS = Path("/proc/mounts")
 DEFAULT_MOUNT_POINT = "/sys/fs/cgroup"
@@ -28,12 +26,6 @@ MAX_KILL_PASSES = 100
 """Limits how long one call of :func:`kill` follows processes that fork, so that the guard stays responsive."""
 _ABSENT = (errno.ENOENT, errno.ENODEV, errno.ENOTDIR)
 """The errors for a path that is no cgroup. ENODEV means that it was removed after the file was opened."""
-_BPF_SYSCALLS = {"x86_64": 321, "aarch64": 280}
-_PROG_LOAD, _LINK_CREATE, _PROG_TYPE_CGROUP_SKB = 5, 28, 8
-_INTERFACE_OFFSETS = {0: 36, 1: 40}
-"""The offset of the interface index in ``struct __sk_buff``, for the attach types ingress and egress."""
-_LOOPBACK_INDEX = 1
-_INSTRUCTION = struct.Struct("<BBhi")  # operation, registers, offset, constant
 
 
 def mount_point(mounts: Path = MOUNTS) -> Path | None:
@@ -191,52 +183,6 @@ def _set_frozen(path: str, value: bytes) -> bool:
         _raise_unless_absent(e)
         return False
     return True
-
-
-def block_network(paths: Iterable[str]) -> contextlib.ExitStack:
-    """Block the traffic of the matching cgroups, except on the loopback interface, until the result is closed.
-
-    The BPF filter covers the IP sockets that were created in a cgroup or below it, even earlier. It ends with this
-    process, so a crash or a downgrade leaves no cgroup without a network. This needs Linux 5.7, and may raise
-    ``OSError`` without any effect.
-    """
-    matches = [match for path in paths for match in expand_wildcards(path)]
-    with contextlib.ExitStack() as links, contextlib.ExitStack() as temporary:
-        programs = {}
-        for attach_type, offset in _INTERFACE_OFFSETS.items():
-            programs[attach_type] = _load_filter(offset)
-            temporary.callback(os.close, programs[attach_type])
-        for match in matches:
-            try:
-                directory = os.open(match, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            except FileNotFoundError:
-                continue
-            temporary.callback(os.close, directory)
-            for attach_type, program in programs.items():
-                links.callback(os.close, _call_bpf(_LINK_CREATE, struct.pack("=III", program, directory, attach_type)))
-        return links.pop_all()
-
-
-def _load_filter(interface_offset: int) -> int:
-    import ctypes  # imported lazily because it costs memory
-
-    instructions = (
-        (0x61, 0x12, interface_offset, 0),  # r2 = the packet's interface
-        (0xB7, 0x00, 0, 1),  # r0 = accept
-        (0x15, 0x02, 1, _LOOPBACK_INDEX),  # if r2 is the loopback interface, skip one instruction
-        (0xB7, 0x00, 0, 0),  # r0 = drop
-        (0x95, 0x00, 0, 0),  # return r0
-    )
-    code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*each) for each in instructions))
-    no_license = ctypes.create_string_buffer(1)
-    fields = _PROG_TYPE_CGROUP_SKB, len(instructions), ctypes.addressof(code), ctypes.addressof(no_license)
-    return _call_bpf(_PROG_LOAD, struct.pack("=IIQQ", *fields))
-
-
-def _call_bpf(command: int, attributes: bytes) -> int:
-    if (number := _BPF_SYSCALLS.get(os.uname().machine)) is None:
-        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS), "bpf")
-    return call_libc("syscall", number, command, attributes, len(attributes), filename="bpf")
 
 
 def processes(path: str | Path) -> list[int]:

@@ -40,7 +40,8 @@ from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
 from hasys.reconciler.drills.coordinator import DrillCoordinator
 from hasys.reconciler.drills.inspections import Inspections
 from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
-from hasys.reconciler.groups.local_stops import LocalShutdown, LocalStops
+from hasys.reconciler.groups.local_shutdown import LocalShutdown
+from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.groups.supervision import SupervisionTracker

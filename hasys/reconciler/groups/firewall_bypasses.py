@@ -1,21 +1,19 @@
-"""Find a way in which frozen programs could affect other machines in spite of :func:`cgroup.block_network`."""
+"""Find a way in which frozen programs could affect other machines in spite of :mod:`hasys.linux.cgroup_firewall`."""
 
 from __future__ import annotations
 
 import os
 import re
 import socket
-import struct
 from collections.abc import Collection, Iterator
 from contextlib import closing, suppress
-from itertools import product
 from pathlib import Path
 
 from hasys.linux import cgroup
-from hasys.linux.netlink import Netlink, attributes
+from hasys.linux.cgroup_firewall import NETLINK_SOCK_DIAG, list_sockets, read_cgroup_ids
+from hasys.linux.netlink import Netlink
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
-from hasys.resources.virtual_ip.tcp_reset import NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY
 
 _SHARED_FILE_SYSTEMS = (
     *mount_table.NETWORK_FILE_SYSTEMS,
@@ -31,9 +29,6 @@ _LOCAL_DEVICE = re.compile(
     r"/dev/(null|zero|full|u?random|fuse|kmsg|console|ptmx|tty\d*|(pts|shm|mqueue|hugepages)/.*)( \(deleted\))?"
 )
 _COVERED_SOCKET = re.compile(rb"(UNIX.*|NETLINK|ALG|(TCP|UDP|MPTCP|PING)(v6)?)\0")
-_REQUEST = struct.Struct("=BB2xI48x")  # family, protocol, states
-_REPLY = struct.Struct("=68xI")  # inode
-_ALL_STATES, _INET_DIAG_CGROUP_ID = 0xFFFFFFFF, 21
 _GONE = (FileNotFoundError, ProcessLookupError)
 
 
@@ -77,10 +72,9 @@ def _describe_bypassing_file(descriptor: Path, foreign_sockets: Collection[str])
 
 def _list_foreign_sockets(cgroups: Collection[str]) -> Iterator[str]:
     """Yield the sockets that were created in other cgroups, as by socket activation or before an adoption."""
-    matches = (match for path in cgroups for match in cgroup.expand_wildcards(path))
-    own = {struct.pack("=Q", os.stat(directory).st_ino) for match in matches for directory, _, _ in os.walk(match)}
+    own = read_cgroup_ids(cgroups)
     with closing(Netlink(NETLINK_SOCK_DIAG)) as kernel:
-        for family, protocol in product((socket.AF_INET, socket.AF_INET6), (socket.IPPROTO_TCP, socket.IPPROTO_UDP)):
-            for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, _REQUEST.pack(family, protocol, _ALL_STATES)):
-                if dict(attributes(reply[_REPLY.size :])).get(_INET_DIAG_CGROUP_ID) not in own:
-                    yield f"socket:[{_REPLY.unpack_from(reply)[0]}]"
+        for protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
+            yield from (
+                f"socket:[{inode}]" for _, _, inode, owner in list_sockets(kernel, protocol) if owner not in own
+            )

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from contextlib import ExitStack
 
 import anyio
 from anyio import to_thread
@@ -16,7 +15,7 @@ from anyio import to_thread
 from hasys.api.schema.kinds import Resource
 from hasys.guard.fence_plan_entries import CgroupEntry
 from hasys.guard.protocol import Plan
-from hasys.linux import cgroup
+from hasys.linux.cgroup_firewall import Firewall
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.placement import start_order
@@ -42,7 +41,7 @@ class FrozenStop:
         """Whether the guard is too old for this. It kills the programs when it stops."""
         self._plan, self._group, self._context = plan, plan.group, context
         self._scripts = Cgroup(context.cleaner.cgroup_path(plan.group, SCRIPTS_DIR))
-        self._firewall: ExitStack | None = None
+        self._firewall: Firewall | None = None
         """The agent's own filter, which protects while it kills the programs after a crash of the guard."""
         self._runners: dict[str, ResourceRunner] = {}
         self._is_adopted = False
@@ -85,7 +84,7 @@ class FrozenStop:
             self._scripts.create()
             if bypass := await to_thread.run_sync(find_bypass, paths, self._unused_mounts):
                 return bypass
-            self._firewall = cgroup.block_network([*paths, str(self._scripts.path)])
+            self._firewall = Firewall([*paths, str(self._scripts.path)])
         except (OSError, PermanentError) as e:
             return msg("frozen_stop.no_firewall", "their network traffic cannot be blocked: {output}", output=e)
         return ""

@@ -45,7 +45,7 @@ class NodeContext:
     local_stops: set[str] = field(default_factory=set)
     """The groups and farms that were stopped without a leader. See :mod:`hasys.reconciler.groups.local_stops`."""
     is_shutting_down: Callable[[], bool] = lambda: False
-    """See :class:`hasys.reconciler.groups.local_stops.LocalShutdown`."""
+    """See :class:`hasys.reconciler.groups.local_shutdown.LocalShutdown`."""
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""
 

@@ -26,7 +26,7 @@ from pathlib import Path
 import yaml
 
 from hasys.lab.booted import UNIT
-from hasys.linux import cgroup
+from hasys.linux import cgroup, cgroup_firewall
 
 _IN_USE_PATHS = ("/sys/fs/ext4/{}", "/sys/fs/xfs/{}", "/proc/fs/jbd2/{}-8")
 """Path templates for the kernel name of a device. 8 is the inode number of the internal journal of ext4."""
@@ -157,16 +157,27 @@ def is_filtered(process: Path) -> bool:
 def _has_filter(path: str) -> bool:
     with suppress(OSError), ExitStack() as stack:
         stack.callback(os.close, directory := os.open(path, os.O_RDONLY))
-        queries = [
-            ctypes.create_string_buffer(struct.pack("=II", directory, attach_type), 64) for attach_type in (0, 1)
-        ]  # ingress and egress
-        for query in queries:
-            cgroup._call_bpf(_BPF_PROG_QUERY, query)
-        return all(struct.unpack_from("=24xI", query)[0] for query in queries)
+        return all(cgroup_firewall.PROGRAM_NAME in _read_program_names(directory, side) for side in (0, 1))
     return False
 
 
-_BPF_PROG_QUERY = 16
+def _read_program_names(directory: int, attach_type: int) -> list[bytes]:
+    """Return the names of a cgroup's ingress (0) or egress (1) programs."""
+    call, ids, names = cgroup_firewall._call_bpf, (ctypes.c_uint32 * 64)(), []
+    query = struct.pack("=II8xQI", directory, attach_type, ctypes.addressof(ids), len(ids))
+    call(_BPF_PROG_QUERY, ctypes.create_string_buffer(query, 64))
+    for number in filter(None, ids):
+        program, info = call(_BPF_PROG_GET_FD_BY_ID, struct.pack("=I", number)), ctypes.create_string_buffer(80)
+        try:
+            request = struct.pack("=IIQ", program, len(info), ctypes.addressof(info))
+            call(_BPF_OBJ_GET_INFO_BY_FD, ctypes.create_string_buffer(request, len(request)))
+        finally:
+            os.close(program)
+        names.append(info.raw[64:].rstrip(b"\0"))
+    return names
+
+
+_BPF_PROG_GET_FD_BY_ID, _BPF_OBJ_GET_INFO_BY_FD, _BPF_PROG_QUERY = 13, 15, 16
 _cgroup_root = cache(cgroup.mount_point)
 
 

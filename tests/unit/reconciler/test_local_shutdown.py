@@ -14,7 +14,7 @@ import pytest
 
 from hasys.model.errors import Refused
 from hasys.reconciler.groups import frozen_stop
-from hasys.reconciler.groups.local_stops import LAPSE_SECONDS, STOP_FROZEN_AFTER_SECONDS, LocalShutdown
+from hasys.reconciler.groups.local_shutdown import LAPSE_SECONDS, STOP_FROZEN_AFTER_SECONDS, LocalShutdown
 from hasys.util.waiting import Attempts
 from tests.support.messages import has_message
 from tests.support.reconciler.fakes import AgentHarness, FakeGuard, app, group, running_agent, vip
@@ -86,7 +86,7 @@ def _no_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(anyio.to_thread, "run_sync", run_inline)
     monkeypatch.setattr(frozen_stop, "find_bypass", lambda *_: "")
-    monkeypatch.setattr(frozen_stop.cgroup, "block_network", lambda _: ExitStack())
+    monkeypatch.setattr(frozen_stop, "Firewall", lambda _: ExitStack())
 
 
 @asynccontextmanager

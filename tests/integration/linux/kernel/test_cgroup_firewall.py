@@ -6,12 +6,13 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
 from hasys.linux import cgroup
+from hasys.linux.cgroup_firewall import Firewall
 from hasys.reconciler.groups.firewall_bypasses import find_bypass
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.exclusive_resources import is_filtered
@@ -62,7 +63,7 @@ def test_existing_socket_reaches_only_its_own_machine_while_the_cgroup_is_blocke
         evaluate(program, "(old := socket.socket(type=socket.SOCK_DGRAM)).bind(('', 7001))")
         evaluate(program, "old.settimeout(1)")
         send = f"import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'y', ({machine.address()!r}, 7001))"
-        with cgroup.block_network([str(machine.cgroup), f"{machine.cgroup}/missing"]):
+        with closing(Firewall([str(machine.cgroup), f"{machine.cgroup}/missing"])):
             assert evaluate(program, f"reaches({peer.address()!r})") == "False"
             assert evaluate(program, f"reaches('127.0.0.1'), reaches({machine.address()!r})") == "(True, True)"
             assert is_filtered(Path(f"/proc/{program.pid}"))
@@ -108,3 +109,40 @@ def test_file_that_the_filter_misses_is_found(
         assert evaluate(program, f"(kept := ({expression}))")
         bypass = find_bypass([str(directory)])
     assert has_message(bypass, "frozen_stop.unfiltered_file") if is_bypass else bypass == ""
+
+
+SERVER = """
+import socket
+server = socket.create_server(("", 7000))
+print(flush=True)
+client = server.accept()[0]
+client.settimeout(3)
+try:
+    print(client.recv(9), flush=True)
+except OSError:
+    print(b"", flush=True)
+"""
+SENDER = """
+import os, socket, sys
+from hasys.linux import cgroup, cgroup_firewall
+path = cgroup.mount_point() / "program"
+path.mkdir()
+(path / "cgroup.procs").write_text(str(os.getpid()))
+connection = socket.create_connection((sys.argv[1], 7000))
+firewall = cgroup_firewall.Firewall([str(path)])
+connection.send(b"stale")
+connection.close()
+if sys.argv[2] == "close":
+    firewall.close()
+"""
+"""Sends data while its cgroup is blocked. The filter also ends with its exit, which discards nothing."""
+
+
+@pytest.mark.parametrize(("end", "received"), [("close", b""), ("exit", b"stale")])
+def test_closing_discards_the_data_that_tcp_has_queued(end: str, received: bytes) -> None:
+    with lab_or_skip() as lab:
+        machine = lab.machine("n1", 1, ("sleep", "600"))
+        with lab.client.spawn(sys.executable, "-ISc", SERVER, output=subprocess.PIPE).stdout as server:
+            server.readline()
+            machine.run(sys.executable, "-c", SENDER, lab.client.address(), end)
+            assert server.readline().decode().strip() == repr(received)
