@@ -70,23 +70,25 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
                 arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
 
 
-async def _stop_remaining_groups(config: NodeConfig, on_progress: ProgressCallback) -> None:
-    """Stop the groups that run or are frozen here in order. A failure is passed to ``on_progress``."""
+async def _stop_remaining_groups(config: NodeConfig, on_progress: ProgressCallback) -> bool:
+    """Stop the groups that run or are frozen here, and return whether that worked."""
     from hasys.node.supervision.shutdown_stop import stop_groups
 
     try:
         async with guard.connect(config.guard_socket) as client:
             groups = [group["group"] for group in (await client.status())["groups"] if group["planned"]]
     except HasysError:
-        return  # The agent acts on no group without its guard.
+        return False  # The agent acts on no group without its guard.
     if not groups:
-        return
+        return True
     try:
         with closing(Notifier(os.environ.get("NOTIFY_SOCKET", ""))) as notifier:
             await stop_groups(config, _keep_systemd_waiting(notifier, systemd.DEFAULT_HAND_OVER_SECONDS, on_progress))
         on_progress(msg("hand_over.stopped", "hand-over: no longer running: {names}", names=", ".join(groups)))
     except HasysError as error:
         on_progress(msg("hand_over.stop_failed", "hand-over: the groups did not stop in order: {error}", error=error))
+        return False
+    return True
 
 
 async def _demote_if_fenced(config: NodeConfig, on_progress: ProgressCallback) -> None:
@@ -199,14 +201,15 @@ async def _drain_or_abort_on_quorum_loss(
 async def _wait_until_idle_without_majority(cluster: Client, config: NodeConfig, on_progress: ProgressCallback) -> None:
     """Stop the groups when the majority has been gone for a while, and return unless it is back by then."""
     clock = asyncio.get_running_loop().time
-    last_majority = clock()
+    last_majority, has_stopped = clock(), None
     while True:
         await asyncio.sleep(_POLL_SECONDS)
         if await _has_majority(cluster):
             last_majority = clock()
         elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS:
-            await _stop_remaining_groups(config, on_progress)
-            if not await _has_majority(cluster):
+            if has_stopped is None:
+                has_stopped = await _stop_remaining_groups(config, on_progress)
+            if (has_stopped or not await _guard_permits_any_group(config)) and not await _has_majority(cluster):
                 return
 
 
@@ -215,6 +218,17 @@ async def _has_majority(cluster: Client) -> bool:
         return (await cluster.status(timeout=_POLL_SECONDS)).cluster.quorum
     except HasysError:
         return False
+
+
+async def _guard_permits_any_group(config: NodeConfig) -> bool:
+    """Return whether the guard still lets a group run on this node.
+
+    An agent of an earlier version refuses the local stop, and a stop that it has begun must get its full time.
+    """
+    try:
+        return bool(await _read_remaining_leases(config))
+    except HasysError:
+        return True
 
 
 async def _read_remaining_leases(config: NodeConfig) -> list[float]:

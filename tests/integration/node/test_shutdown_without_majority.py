@@ -14,14 +14,22 @@ from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster, web_group
 
 
-def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, stop_seconds: float) -> float:
+def shutdown_time(
+    cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, stop_seconds: float, is_old: bool = False
+) -> float:
     """Return how long n1 waits for a drain that is stored and never ends."""
     cluster = FakeCluster()
     cluster.put(web_group())
     cluster.view.cluster.quorum = majority
 
-    async def stop_groups(*_: object) -> None:
-        await asyncio.sleep(stop_seconds)
+    async def stop_groups(*_: object) -> bool:
+        await asyncio.sleep(0 if is_old else stop_seconds)
+        return not is_old
+
+    async def read_leases(_config: object) -> list[float]:
+        return [1.0] if virtual_time.now() < stop_seconds else []
+
+    monkeypatch.setattr(shutdown_drain, "_read_remaining_leases", read_leases)
 
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._create_client", lambda _config: cluster)
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._extend_shutdown_timeout", lambda *_: None)
@@ -48,3 +56,8 @@ def test_shutdown_waits_for_drain_only_while_it_has_majority_or_stops_groups(
 ) -> None:
     elapsed = shutdown_time(cluster_dir, monkeypatch, majority=majority, stop_seconds=stop_seconds)
     assert elapsed == pytest.approx(expected, abs=1.0)
+
+
+def test_stop_that_an_older_agent_has_begun_gets_its_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    elapsed = shutdown_time(cluster_dir, monkeypatch, majority=False, stop_seconds=40.0, is_old=True)
+    assert elapsed == pytest.approx(40.0, abs=1.0)
