@@ -32,7 +32,6 @@ from hasys.model.errors import HasysError, Refused
 from hasys.model.former_names import respell_command_line
 from hasys.node.config_discovery import load_local_config
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name, stop_service
-from hasys.node.recovery import lone_node
 from hasys.util import systemd
 from hasys.v1 import api_pb2 as api
 
@@ -228,9 +227,6 @@ class ConsoleMenu:
         for line in _consequences_of_stop(situation):
             print_message(line)
         _require_yes(msg("menu.confirm_stop_node", "Stop hasys on {node}", node=config.name))
-        if config.me.runs_groups and not (situation.status and situation.status.cluster.quorum):
-            echo(msg("menu.fencing", "fencing the groups of this node"))
-            lone_node.fence_groups(config)
         click.echo(f"$ systemctl stop {node_unit_name(config)}")
         stop_service(config)
         echo(msg("menu.node_stopped", "hasys is stopped on {node}; it starts again at the next boot", node=config.name))
@@ -279,8 +275,8 @@ def _consequences_of_stop(situation: Situation) -> list[str]:
             if is_held_locally(situation, group):
                 lines.append(
                     msg(
-                        "menu.stop_fences",
-                        "WARNING: {group} stops, and its programs are killed without their stop commands.",
+                        "menu.stop_without_majority",
+                        "WARNING: {group} stops, because it cannot move without a majority.",
                         group=group.name,
                     )
                 )

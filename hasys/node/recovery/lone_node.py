@@ -20,8 +20,7 @@ _FENCE_TIMEOUT_SECONDS = 120.0
 def fence_groups(config: NodeConfig) -> None:
     """Stop the agent, and wait until the guard has fenced every group for that reason. Raises ``TimedOut``.
 
-    Without a majority, stopping the node's service hands nothing over, and would leave the programs running and the
-    disks mounted.
+    Unlike a stop of the node's service, this needs neither a majority nor a working agent.
     """
     unit = role_unit_name(config, "agent")
     systemd.stop(unit, [unit], systemd.TIMEOUT_SECONDS)
