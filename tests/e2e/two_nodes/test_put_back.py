@@ -14,7 +14,7 @@ from tests.support.lab.commands import CommandResult, run_hasys
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.gateway_services import WAIT_SECONDS, DatabaseService, DirectoryService, GatewayServices
 from tests.support.lab.replicated_directory import PATH, mount_node_disks
-from tests.support.messages import has_message, pattern
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -63,8 +63,9 @@ def let_n2_replace_n1(pair: GatewayServices) -> tuple[list[set[int]], str]:
     acknowledged, files = [service.acknowledged() for service in pair.services], list_files(pair, "n1")
     lab.power_off("n1")
     lab.power_on("n2")
-    recover = ("recover", *config(pair, "n2"), "--yes", "--accept-loss")
-    until(lambda: not run(pair, "n2", *recover).status, WAIT_SECONDS, "n2 to continue alone", every=1.0)
+    recover, step = ("recover", *config(pair, "n2")), english("recover.step_continue_alone", node="n2")
+    until(lambda: step in run(pair, "n2", *recover, "--dry-run").out, WAIT_SECONDS, "a plan", every=1.0)
+    check(pair, "n2", *recover, "--yes", "--accept-loss")
     pair.wait_for_answers()
     lab.power_on("n1")
     assert pair.settle()[0] == "n2"
