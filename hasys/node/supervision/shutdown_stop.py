@@ -78,7 +78,7 @@ class _StandInAgent:
         environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
         with suppress(commands.CommandError):
             command = hasys_command(self._config, "agent", "run")
-            await async_commands.run(command, timeout=commands.NO_TIMEOUT, capture=False, environment=environment)
+            await async_commands.run(command, timeout=commands.UNTIL_STALLED, capture=False, environment=environment)
 
     async def stop(self) -> None:
         if self._task is None or self._task.done():

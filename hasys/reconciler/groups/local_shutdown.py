@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -12,14 +11,12 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
 from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.reconciler.groups.frozen_stop import FrozenStop
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.groups.resource_runner import StopProgress
 from hasys.resources.driver import State
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.groups.frozen_stop import FrozenStop
 
 STOP_FROZEN_AFTER_SECONDS = MAX_FROZEN_SECONDS - 30.0
 """When a frozen group is stopped, before the guard would kill it. The margin covers the start of the agent."""
@@ -63,8 +60,6 @@ class LocalShutdown:
             delay = STOP_FROZEN_AFTER_SECONDS - guard.get_frozen_seconds(group)
             if delay > 0 and not (self.has_begun or guard.is_thawed_to_stop(group)):
                 return delay
-            from hasys.reconciler.groups.frozen_stop import FrozenStop  # Most agents never need it.
-
             stop = self._frozen_stops[group] = FrozenStop(plan, self._context, self._list_own_locations())
         return await stop.advance()
 
