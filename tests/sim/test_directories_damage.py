@@ -11,10 +11,10 @@ import pytest
 from hasys.directories.protocol.messages import ToReceiver
 from hasys.directories.protocol.storage_interfaces import SpoolDamagedError
 from tests.proofs import proves
+from tests.sim.directories.scripted_sites import ScriptedTwoSiteWorld
 from tests.sim.directories.sites import REMOTE_NODE
 from tests.sim.directories.spool import FakeSpoolFile
 from tests.sim.directories.world import Node, World, run_simulation
-from tests.sim.test_async_replication_regressions import ScriptedTwoSiteWorld
 
 pytestmark = proves("D2")
 
