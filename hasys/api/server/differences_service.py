@@ -19,6 +19,7 @@ from pathlib import Path
 
 from hasys.api.schema import differences
 from hasys.api.schema.errors import TooLarge
+from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server import difference_updates, shared_config_differences
@@ -42,7 +43,7 @@ JOB_ALERT_DELAY_SECONDS = 60.0
 MAX_ATTEMPTS = 5
 MAX_REASON_CHARS = 256
 MAX_EVENT_KEYS = 5
-_PROGRAM_KINDS = ("Application", "Command", "Database", "OcfResource", "Pooler", "PostgreSQL", "Share", "SystemdUnit")
+_PROGRAM_KINDS = tuple(kind.name for kind in RESOURCES.values() if kind.needs_software)
 """The kinds for which the agents always report facts. For other groups, only the first report shows that they will."""
 
 

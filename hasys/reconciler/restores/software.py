@@ -176,7 +176,7 @@ class Software:
 
     def _get_generations(self) -> dict[str, int]:
         resources = self._context.agent.cache.resources(self._context.name)
-        return {name: item.metadata.generation for name, item in resources.items() if isinstance(item, pb.ConfigFile)}
+        return {name: item.metadata.generation for name, item in resources.items()}
 
     def _find_changed_config_files(self, stored: Requests, request: SoftwareRequest) -> dict[str, bool]:
         """Return whether each ConfigFile that the restore replaces has changed since the request."""
