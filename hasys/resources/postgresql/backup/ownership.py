@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 FILE_NAME = "hasys.stanzas"
 """A JSON object with the fingerprints of the owner for each :func:`stanza_key`."""
-_MACHINE = " machine"
+_MACHINE = "#machine"
 """The suffix of the key whose entries are "NODE FINGERPRINT" for each identifier of the machine."""
 _CLONED = "cloned"
 """The entry of such a key that tells a replica which is copied from this one that the machine has changed."""
