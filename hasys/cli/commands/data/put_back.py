@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 
 import click
 
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.cli.cluster_connection import run_even_alone
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate, warn
@@ -58,7 +58,7 @@ def _print_plan(plan: PutBack) -> None:
             "This replaces the present data, of {time}. Every write that the quarantined data lacks leaves the "
             "service; nothing is merged. {group} is stopped, its present data is kept in the quarantine of {node}, and "
             "it starts there.",
-            time=describe_time(time.time()),
+            time=describe_time(now().seconds),
             group=plan.subject.name,
             node=plan.node,
         )
