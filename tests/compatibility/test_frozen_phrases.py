@@ -6,6 +6,7 @@ this version passes the older reader's expression. Those expressions are copied 
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 from dataclasses import asdict, replace
@@ -192,9 +193,9 @@ def test_older_guard_reads_reports_in_state_file() -> None:
 
 def test_state_file_is_read_with_and_without_adopted_flag() -> None:
     raw = state_file._to_json(state_file.PersistentState(reports=(ADOPTED,)))
-    assert state_file._from_json(raw).reports == (ADOPTED,)
+    assert state_file._parse(json.dumps(raw).encode()).reports == (ADOPTED,)
     del raw["reports"][0][len(OLD_REPORT_FIELDS) :]
-    assert state_file._from_json(raw).reports == (replace(ADOPTED, adopted=False),)
+    assert state_file._parse(json.dumps(raw).encode()).reports == (replace(ADOPTED, adopted=False),)
 
 
 # 5. The result of comparing a replica

@@ -46,7 +46,7 @@ OWN_RENAMES = {
     "resources/postgresql/restore/wal_truncation.py:truncate_wal": "it moves a segment to another timeline",
     "restore/export.py:finish": "it renames directories",
     "restore/files.py:_replace": "it must not resolve a path in a tree that other users can change",
-    "util/files.py:replace_files": "the helper",
+    "util/files.py:staging_files": "the helper",
     "util/files.py:replace_symlink": "the helper",
 }
 _TIME = re.compile(r"\b(monotonic|current_time|time|_?clock|now)\(\)|deadline|elapsed")
