@@ -395,7 +395,7 @@ packages: $(STAMP)  ## build the wheel, sdist, .deb and .rpm in dist/; ARGS="deb
 
 sdk: test-setup $(NODE)  ## suite: build the Python, Node.js and Go clients in dist/, and run their examples on a cluster (root)
 	@sh tools/debian.sh golang-go golang-google-grpc-dev golang-google-protobuf-dev golang-gopkg-yaml.v3-dev
-	@VENV=$(abspath $(VENV)) sh tools/sdk.sh
+	@VENV="$(abspath $(VENV))" sh tools/sdk.sh
 	@$(BIN)/pytest -q tests/e2e/sdk $(ARGS)
 
 wine: test-setup  ## suite: the command line, a witness and the web manager with Python for Windows, under Wine (root, long)
@@ -405,7 +405,7 @@ wine: test-setup  ## suite: the command line, a witness and the web manager with
 	@$(BIN)/pytest -q tests/e2e/windows $(ARGS)
 
 ansible: test-setup  ## suite: build the Ansible collection in dist/, and run its playbooks on lab machines (root, long)
-	@VENV=$(abspath $(VENV)) sh tools/ansible.sh
+	@VENV="$(abspath $(VENV))" sh tools/ansible.sh
 	@$(BIN)/pytest -q tests/e2e/ansible $(ARGS)
 
 # The web manager's user interface is built with this machine's Node.js, or with one that is installed in .venv.

@@ -134,7 +134,11 @@ def test_configuration_is_found_on_the_command_line(arguments: str, config: str)
         (checked("/nonexistent"), checked("/nonexistent"), "unusable_program"),
     ],
 )
-def test_node_that_would_behave_differently_is_refused(tmp_path: Path, first: str, second: str, code: str) -> None:
+def test_node_that_would_behave_differently_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, second: str, code: str
+) -> None:
+    (tmp_path / "ip").touch(0o755)  # A route is translated to this program, which the machine need not have.
+    monkeypatch.setattr("hasys.adoption.keepalived.installation.DEFAULT_PATH", f"{tmp_path}:/bin")
     obstacles = plan_for(tmp_path, {"n1": first, "n2": second}).obstacles
     assert {has_message(obstacle, f"adopt_keepalived.{code}") for obstacle in obstacles} == {True}
     assert plan_for(tmp_path, {"n1": second, "n2": first}).obstacles

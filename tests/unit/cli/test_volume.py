@@ -117,6 +117,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
     monkeypatch.setattr(step_command, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
+    monkeypatch.setattr("shutil.which", lambda name: f"/sbin/{name}")
     for name, response in {"drbd_version": 8, "minors_and_ports_in_use": ([], []), "read_plan": PLAN}.items():
         monkeypatch.setattr(volumes_host, name, lambda *_, response=response: response)
     response = step_command.check("data", "/dev/sdb1", 0, "ext4")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -96,7 +98,7 @@ def program(tmp_path: Path) -> Iterator[Program]:
 def test_unit_keeps_the_command_but_not_its_secrets(program: Program, tmp_path: Path) -> None:
     unit = program_unit.derive("erp.service", program, ())
     assert f"WorkingDirectory={tmp_path}\n" in unit.text
-    assert f"ExecStart={sys.executable} -c " in unit.text
+    assert shlex.split(unit.text.partition("ExecStart=")[2].splitlines()[0])[:2] == [sys.executable, "-c"]
     assert ' --token ${ARGUMENT_4} "%%n $$A\\x0aUser=root" ";"\n' in unit.text
     assert "hunter2" not in repr(unit)
     assert unit.environment == {"PASSWORD": "hunter2", "ARGUMENT_4": "hunter2", "LC_ALL": "C"}
@@ -116,7 +118,7 @@ def test_refusal_has_a_draft(program: Program) -> None:
     ):
         with pytest.raises(Refused, match=pattern(code)) as error:
             program_unit.derive("erp.service", changed, ())
-        assert "ExecStart=/" in str(error.value)
+        assert re.search('ExecStart="?/', str(error.value))
         assert "hunter2" not in str(error.value)
 
 
@@ -155,7 +157,7 @@ def test_program_is_repeated_only_if_its_script_repeats_it(
     tmp_path: Path, shell: str, script: str, restart: str
 ) -> None:
     (tmp_path / "job.py").write_text("import os; print(os.getpid(), flush=True); input()")
-    (tmp_path / "run.sh").write_text("cd /\n" + script.replace("JOB", f"{sys.executable} {tmp_path}/job.py"))
+    (tmp_path / "run.sh").write_text("cd /\n" + script.replace("JOB", shlex.join([sys.executable, f"{tmp_path}/job.py"])))
     with subprocess.Popen(
         [shell, "run.sh"], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
     ) as process:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from datetime import datetime
-from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -15,7 +14,8 @@ from hasys.resources.postgresql.backup.schedule import DueBackup, is_overdue, ne
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.resources.postgresql.backup.samples import backup
 
-ZONE = "America/New_York"
+ZONE = "EST5EDT,M3.2.0,M11.1.0"
+"""The rules of New York, which need no time zone database in this form."""
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +28,7 @@ def local_zone() -> Iterator[None]:
 
 
 def at(text: str) -> int:
-    return int(datetime.fromisoformat(f"2026-{text}").replace(tzinfo=ZoneInfo(ZONE)).timestamp())
+    return int(datetime.fromisoformat(f"2026-{text}").timestamp())
 
 
 def taken(kind: str, text: str, seconds: int = 60) -> Backup:
@@ -55,7 +55,7 @@ def test_backups_run_every_night_and_every_seventh_is_full_also_when_the_clocks_
         due = next_backup(spec(), backups, backups[-1].finished)
         assert due is not None
         backups.append(backup(type=due.type, started=int(due.time) + 2, finished=int(due.time) + 60))
-    starts = [datetime.fromtimestamp(item.started, ZoneInfo(ZONE)) for item in backups]
+    starts = [datetime.fromtimestamp(item.started) for item in backups]
     assert [item.type for item in backups[1:]] == (["diff"] * 6 + ["full"]) * 2
     assert {f"{start:%H:%M}" for start in starts[1:]} == {"03:00"}
     assert [(start.date() - starts[0].date()).days for start in starts] == list(range(15))
