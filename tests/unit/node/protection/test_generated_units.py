@@ -157,7 +157,8 @@ def test_program_is_repeated_only_if_its_script_repeats_it(
     tmp_path: Path, shell: str, script: str, restart: str
 ) -> None:
     (tmp_path / "job.py").write_text("import os; print(os.getpid(), flush=True); input()")
-    (tmp_path / "run.sh").write_text("cd /\n" + script.replace("JOB", shlex.join([sys.executable, f"{tmp_path}/job.py"])))
+    job = shlex.join([sys.executable, f"{tmp_path}/job.py"])
+    (tmp_path / "run.sh").write_text("cd /\n" + script.replace("JOB", job))
     with subprocess.Popen(
         [shell, "run.sh"], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
     ) as process:

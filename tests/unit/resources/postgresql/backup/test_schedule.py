@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import UTC, datetime
 
 import pytest
 
@@ -55,7 +55,7 @@ def test_backups_run_every_night_and_every_seventh_is_full_also_when_the_clocks_
         due = next_backup(spec(), backups, backups[-1].finished)
         assert due is not None
         backups.append(backup(type=due.type, started=int(due.time) + 2, finished=int(due.time) + 60))
-    starts = [datetime.fromtimestamp(item.started) for item in backups]
+    starts = [datetime.fromtimestamp(item.started, UTC).astimezone() for item in backups]
     assert [item.type for item in backups[1:]] == (["diff"] * 6 + ["full"]) * 2
     assert {f"{start:%H:%M}" for start in starts[1:]} == {"03:00"}
     assert [(start.date() - starts[0].date()).days for start in starts] == list(range(15))
