@@ -115,8 +115,9 @@ class ObjectCache:
         if obj.WhichOneof("kind") == "node":
             self._track_spec_change(self.nodes.get(ref.name), obj.node)
             old_node, self.nodes[ref.name] = self.nodes.get(ref.name, obj.node), obj.node
-            if old_node.status.shutdown_boot_id != obj.node.status.shutdown_boot_id:
-                return set(self.groups)  # Their primaries stop or resume replicating to that node.
+            before, after = old_node.status, obj.node.status
+            if (before.shutdown_boot_id, before.fence_confirmed) != (after.shutdown_boot_id, after.fence_confirmed):
+                return set(self.groups)  # Their directory workers stop or resume replicating with that node.
         if obj.WhichOneof("kind") == "fencing":
             self.fencings[ref.name] = obj.fencing
         if obj.WhichOneof("kind") == "cluster":

@@ -162,9 +162,10 @@ def test_recovery_starts_a_group_whose_node_died_in_maintenance_mode() -> None:
 
 
 @pytest.mark.deep
-def test_recovery_that_never_served_leads_to_a_question() -> None:
+def test_recovery_that_never_served_does_not_replace_the_newer_data() -> None:
     with gateway_pair() as pair:
         pair.lose("n2")
+        written = pair.shop.acknowledged()
         pair.lab.power_off("n1")
         (journal := pair.machines["n2"].disk / "srv" / "journal").unlink()
         journal.mkdir()  # The application cannot open it.
@@ -174,6 +175,8 @@ def test_recovery_that_never_served_leads_to_a_question() -> None:
         assert pair.run(pair.machines["n2"], "recover", "--yes", "--accept-loss", timeout=200).status == 1
         pair.power_on("n1")
         wait_for_question(pair)
+        choose(pair, "n1", on="n1")
+        assert written <= read_journal(pair, "n1")
 
 
 @pytest.mark.deep

@@ -56,7 +56,7 @@ def two_sites(level: int = 14, **takeover: Any) -> Any:
     sites = {"n1": "", "n2": "", "dr1": "busan"}
     nodes = {name: pb.Node(spec=pb.NodeSpec(site=site)) for name, site in sites.items()}
     group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name=name, **takeover) for name in sites]))
-    return SimpleNamespace(groups={"shop": group}, nodes=nodes, level=level)
+    return SimpleNamespace(groups={"shop": group}, nodes=nodes, level=level, stale=False)
 
 
 @proves("A25")
@@ -85,9 +85,30 @@ def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned,
     cache = two_sites()
     cache.resources = lambda _group: {}
     status = cache.groups["shop"].status
-    status.assignment.node, status.directories.writer = assigned, primary
+    status.assignment.node, status.directories.writer, status.directories.members["n1"] = assigned, primary, "life"
     peers = message_conversion.build_worker_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
     assert {node for node, peer in peers.items() if peer.may_write} == accepted
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_accepted"),
+    [
+        ({"assigned"}, True),
+        ({"in sync"}, True),
+        ({"in sync", "assigned", "stopped"}, True),
+        (set(), False),
+        ({"assigned", "stopped"}, False),
+        ({"in sync", "confirmed off"}, False),
+        ({"in sync", "assigned", "from disk"}, False),
+    ],
+)
+def test_replica_refuses_the_last_primary_if_that_may_be_a_survivor(facts: set[str], is_accepted: bool) -> None:
+    cache = two_sites()
+    status = cache.groups["shop"].status
+    status.directories.writer, status.directories.members["n2" if "in sync" in facts else "n1"] = "n2", "life"
+    status.assignment.node, status.assignment.stopped = "n2" if "assigned" in facts else "n1", "stopped" in facts
+    cache.stale, cache.nodes["n2"].status.fence_confirmed = "from disk" in facts, "confirmed off" in facts
+    assert message_conversion.can_be_primary("n2", "n1", cache, "shop") == is_accepted
 
 
 @pytest.mark.parametrize(("level", "announces"), [(ROUTINE_OPERATIONS - 1, False), (ROUTINE_OPERATIONS, True)])

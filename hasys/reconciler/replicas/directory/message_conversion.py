@@ -177,20 +177,20 @@ def _uses_write_back(spec: pb.ReplicatedDirectorySpec, resources: Iterable[objec
 def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) -> bool:
     """Return whether the replica on ``local_node`` accepts ``node`` as the primary of a group.
 
-    After a mistaken ``hasys site recover``, each site has a primary of its own. Until an administrator has decided
-    which site yields, neither primary may replace the replicas of the other. A node at another site is therefore
-    accepted only if this node's own cluster has given it the group. So is a node that was confirmed to be off, which
-    may be another survivor.
+    After a mistaken recovery, each side has a primary of its own. Until an administrator has chosen, neither may
+    replace the replicas of the other. A node is therefore accepted only if this node's own cluster has given it the
+    group, or counts it as in sync, so that it may take over without a leader. The objects from the disk prove neither,
+    because the node may have become a survivor since they were saved.
     """
+    if cache.stale:
+        return False
     if local_node not in cache.nodes:
         return True
-    if (
-        cache.nodes[node].spec.site == cache.nodes[local_node].spec.site
-        and not cache.nodes[node].status.fence_confirmed
-    ):
-        return True
-    status = cache.groups[name].status
-    return node in (status.assignment.node, status.directories.writer)
+    peer, status = cache.nodes[node], cache.groups[name].status
+    if peer.spec.site != cache.nodes[local_node].spec.site:
+        return node in (status.assignment.node, status.directories.writer)
+    is_assigned = node == status.assignment.node and not status.assignment.stopped
+    return is_assigned or (node in status.directories.members and not peer.status.fence_confirmed)
 
 
 def find_final_batch_target(local_node: str, cache: ObjectCache, name: str) -> str:
