@@ -16,13 +16,15 @@ from hasys.guard.clone_detection import AddressClaim
 from hasys.guard.fence_plan_entries import Address, AddressEntry
 from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
+from hasys.guard.store_reachability_probe import StoreProber
 from hasys.model.coded_messages import msg
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 
 PROBE_INTERVAL_SECONDS = 0.1
 FIRST_SILENT_PROBES = 3
 """The number of unanswered probes after which a group may start."""
 LATER_SILENT_PROBES = 50
-"""The same after an answer. A busy machine or a switch that restarts must not look like one that has stopped."""
+"""The same after an answer or a dead link. A busy machine or a restarting switch must not look like a stopped one."""
 
 
 @dataclass(slots=True)
@@ -35,12 +37,16 @@ class _Inquiry:
 
 
 class ColdStartCheck:
-    """Probes the addresses of the granted groups while ``list_unheard_servers`` returns any."""
+    """Probes the addresses of the granted groups while the store of another server has not answered."""
 
     def __init__(
-        self, deps: GuardDependencies, state: GuardState, list_unheard_servers: Callable[[], Collection[str]]
+        self,
+        deps: GuardDependencies,
+        state: GuardState,
+        stores: StoreProber,
+        get_faults: Callable[[], Collection[InterfaceFault]],
     ) -> None:
-        self._deps, self._state, self._list_unheard_servers = deps, state, list_unheard_servers
+        self._deps, self._state, self._stores, self._get_faults = deps, state, stores, get_faults
         self._inquiries: dict[str, _Inquiry] = {}
         self._is_probing = False
 
@@ -52,7 +58,11 @@ class ColdStartCheck:
 
     def is_start_withheld(self, group: str) -> bool:
         """Return whether a group that has a grant and a plan must wait. The first call begins its probes."""
-        if self._deps.cold_start_prober is None or not self._addresses_of(group) or not self._list_unheard_servers():
+        if (
+            self._deps.cold_start_prober is None
+            or not self._addresses_of(group)
+            or not self._stores.list_unheard_servers()
+        ):
             self._inquiries.pop(group, None)
             return False
         epoch = self._state.persistent.plans[group].plan.epoch
@@ -69,6 +79,14 @@ class ColdStartCheck:
         stored = self._state.persistent.plans.get(group)
         entries = stored.plan.entries if stored else ()
         return {entry.key for entry in entries if isinstance(entry, AddressEntry) and entry.key.interface != "lo"}
+
+    def _is_cut_off(self, addresses: Collection[Address]) -> bool:
+        """Return whether no probe for these addresses can leave this machine, so that silence proves nothing.
+
+        A node that has heard no member at all has its grant from an operator, who has checked the other servers.
+        """
+        dead = {fault.interface for fault in self._get_faults() if fault.fault is FaultLevel.LINK}
+        return self._stores.has_heard_any and all(address.interface in dead for address in addresses)
 
     def _probe(self) -> None:
         deps, held = self._deps, self._deps.holder.held_groups()
@@ -87,6 +105,8 @@ class ColdStartCheck:
             addresses = {target.address for target in targets[group]}
             if found := [claim for claim in claims if claim.address in addresses and claim.mac not in proxies]:
                 inquiry.claim, inquiry.remaining = min(found), LATER_SILENT_PROBES
+            elif self._is_cut_off(targets[group]):
+                inquiry.remaining = LATER_SILENT_PROBES
             else:
                 inquiry.remaining = max(0, inquiry.remaining - 1)
         deps.loop.call_at(deps.clock() + PROBE_INTERVAL_SECONDS, self._probe)

@@ -80,7 +80,7 @@ class Guard:
         self._freezer = Freezer(deps, self.state, self._block_groups)
         holder.get_freeze_scope = self._get_freeze_scope
         self.store_prober = StoreProber(deps, self.state)
-        self._cold_start = ColdStartCheck(deps, self.state, self.store_prober.list_unheard_servers)
+        self._cold_start = ColdStartCheck(deps, self.state, self.store_prober, lambda: self.networks or ())
         holder.is_start_withheld = self._cold_start.is_start_withheld
         self.step_aside = StepAside(deps)
         self._programs = ProgramWatch(deps.machine.is_populated)

@@ -61,6 +61,11 @@ class StoreProber:
         if self._unanswered.pop(reply.path, 0) > 1 and not reply.path.large:
             self._unanswered.pop(reply.path._replace(large=True), None)
 
+    @property
+    def has_heard_any(self) -> bool:
+        """Whether the store of any other member has replied since this guard started."""
+        return bool(self._answered)
+
     def list_unheard_servers(self) -> set[str]:
         """Return the other servers whose store has not replied since this guard started."""
         return {store for store, _ in self._deps.sockets.paths()} - self._answered - {*self._deps.witnesses}

@@ -5,8 +5,9 @@
  * BREAK=1: a grant is enough
  * BREAK=2: a guard remembers from before its boot that the store of n1 has answered
  * BREAK=3: the group starts while the probe is still on its way
+ * BREAK=4: a probe into a link without a carrier counts
  */
-bool standalone, n2_on, store_answered, probing, silent;
+bool carrier, standalone, n2_on, store_answered, probing, silent;
 
 active proctype n1() {
   do
@@ -21,7 +22,8 @@ active proctype n2() {
   :: atomic { n2_on = false; probing = false; silent = false; store_answered = store_answered && BREAK == 2 }
   :: atomic { n2_on && !standalone -> store_answered = true }
   :: atomic { n2_on -> probing = true }
-  :: atomic { probing -> silent = !standalone; probing = false }
+  :: atomic { probing -> silent = (carrier -> !standalone : BREAK == 4); probing = false }
+  :: carrier = !carrier
   :: atomic { n2_on && (store_answered || silent || BREAK == 1 || (probing && BREAK == 3)) -> assert(!standalone) }
   od
 }

@@ -6,6 +6,7 @@ import pytest
 
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.support.guard.fakes import GuardHarness
 from tests.support.guard.probers import OTHER_MAC, FakeProber
 from tests.support.guard.token_harness import IP, PLAN
@@ -54,6 +55,18 @@ def test_group_starts_after_a_few_probes_and_is_not_probed_again(answered: tuple
     node.prober.answered, probes = [IP.address], node.prober.probes
     assert node.serves_after(3)
     assert node.prober.probes == probes
+
+
+@pytest.mark.parametrize("hears_witness", [True, False])
+def test_silence_on_a_dead_link_proves_nothing_unless_the_node_is_alone(hears_witness: bool) -> None:
+    node = BootedNode()
+    node.guard.set_network_faults((InterfaceFault(IP.interface, FaultLevel.LINK, "no carrier"),))
+    if hears_witness:
+        node.guard.store_prober.on_reply(ProbeReply("n1", 1, NetworkPath("w", 0, False)))
+    assert node.serves_after(20) != hears_witness
+    node.guard.set_network_faults(())
+    assert node.serves_after(4) != hears_witness
+    assert node.serves_after(2)
 
 
 def test_failover_from_a_server_that_was_heard_is_not_delayed() -> None:
