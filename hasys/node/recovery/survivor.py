@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -47,7 +47,7 @@ class ContinuationPlan:
     """Whether the last changes of the configuration may be missing."""
     groups: Mapping[str, Prospect]
     informants: tuple[str, ...] = ()
-    """The responding members that have followed another survivor since, so that the data here is outdated."""
+    """The responding witnesses that have followed another survivor since, so that the data here is outdated."""
 
 
 def plan_continuation(config: NodeConfig) -> ContinuationPlan:
@@ -139,14 +139,7 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     responding |= grpc_event_loop.run(_fetch_heard_members(config)) & {member.name for member in others}
     if guard["peer_active"]:
         responding |= {member.name for member in others if member.runs_groups}
-    # A member of a later cluster generation never votes in this one.
-    informants = tuple(
-        member.name
-        for member in others
-        if member.name in responding
-        and grpc_event_loop.run(_fetch_status(config, member)).cluster.term // RECOVERY_JUMP
-        > journal.term // RECOVERY_JUMP
-    )
+    informants = _find_informants(config, [member for member in others if member.name in responding], journal.term)
     voters = responding.difference(informants)
     if voters and len({config.name, *voters} & {*members.voters}) >= members.majority:
         raise Refused(
@@ -164,6 +157,27 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     if fallback or informants:
         outdated = frozenset(obj.group.metadata.name for obj in machine.list("Group"))
     return Survivor(config, machine, members.current, absent, held, serving, outdated), journal, informants
+
+
+def _find_informants(config: NodeConfig, responding: Sequence[Member], term: int) -> tuple[str, ...]:
+    """Return the witnesses of a later cluster generation, which never vote in this one.
+
+    Raises ``Refused`` if that generation has a running server, whose data is newer.
+    """
+    views = {member: grpc_event_loop.run(_fetch_status(config, member)).cluster for member in responding}
+    later = [member for member, view in views.items() if view.term // RECOVERY_JUMP > term // RECOVERY_JUMP]
+    for member in later:
+        if member.runs_groups or views[member].quorum:
+            raise Refused(
+                msg(
+                    "survivor.newer_server_runs",
+                    "{server} is running and has continued without {node}, so nothing was changed; restore the "
+                    "connection between them, or run this command on {server}",
+                    server=member.name if member.runs_groups else views[member].leader,
+                    node=config.name,
+                )
+            )
+    return tuple(member.name for member in later)
 
 
 async def _fetch_heard_members(config: NodeConfig) -> set[str]:

@@ -119,7 +119,8 @@ class Admission:
         return "; " + msg(
             "raft.nobody_to_admit",
             "if {peer} is running but has no quorum, shut {node} down, run 'hasys recover' on {peer}, and start "
-            "{node} again",
+            "{node} again; any writes that only {node} has then go to its quarantine, and 'hasys data restore GROUP "
+            "--quarantine ID' puts them back",
             node=state.name,
             peer=others[0],
         )

@@ -86,6 +86,8 @@ def test_last_of_three_prevails_over_two_members_that_return_together(cluster: R
     assert "ContinuedAlone" in grpc_event_loop.run(watch_with_cursor_of_another_survivor(cluster))
     with pytest.raises(Refused, match=pattern("survivor.has_quorum")):
         plan(cluster, "n2")
+    with pytest.raises(Refused, match=pattern("survivor.newer_server_runs", server="n2")):
+        plan(cluster, "n1")
 
     rejoin(cluster, "n1", "w")
     cluster.wait_until_voter("n1")
