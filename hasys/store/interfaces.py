@@ -45,6 +45,18 @@ class ServiceClaim:
     """The epoch of each group, with or without data, that it has been allowed to run in the last seconds."""
     data_time: int = 0
     """The last time at which one of its replicas was known to be current, in Unix seconds, or 0."""
+    older_data_times: Mapping[str, int] = field(default_factory=dict)
+    """The same for the groups that were last current before that."""
+    generation_time: int = 0
+    """When this node entered the generation, in Unix seconds, or 0."""
+
+    def may_outdate(self, survivor_generation_time: int, *, is_survivor_unused: bool) -> bool:
+        """Return whether this node may have writes that nobody has given up for a survivor.
+
+        A wrong clock can only add a question, or leave the decision to the other facts.
+        """
+        has_outlived_confirmation = 0 < survivor_generation_time < self.data_time
+        return self.served_without_peer or (self.has_served and (is_survivor_unused or has_outlived_confirmation))
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +143,8 @@ class EngineStatus:
     """The groups that may run nevertheless, because they ran on this side before it met that survivor."""
     data_times: Mapping[str, int] = field(default_factory=dict)
     """For this member and a competing survivor, the ``ServiceClaim.data_time``. Empty without such a competitor."""
+    older_data_times: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """The same for ``ServiceClaim.older_data_times``."""
     generation: int = 0
     """The number of restores and site takeovers that led to this log."""
     competitor: str = ""

@@ -16,10 +16,10 @@ from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import unpack_snapshot
 from hasys.store.log.shutdown_reasons import CompeteWithSurvivor
 from hasys.store.raft import awaited_survivor_file
+from hasys.store.service_record import list_started_groups
 from hasys.store.sites import generations
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.survivor import Survivor
-from hasys.util import group_state_files
 from hasys.v1 import store_pb2
 
 
@@ -35,7 +35,7 @@ def schedule_competition(config: NodeConfig, meeting: CompeteWithSurvivor) -> bo
         except Refused:
             return False
         membership, me = members.current, members.current.get(config.name)
-        started = group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING)
+        started = list_started_groups(config.run_dir)
         held = {group: epoch for group, epoch in meeting.held.items() if group in started}
         has_writes = any(
             data_of(group) and group.find_candidate(config.name) and (meeting.has_writes or group.name in held)

@@ -1,8 +1,8 @@
 """Record what this node has done with its replicated data, for the day on which it meets a survivor.
 
-No clock tells whether this node served before or after an operator confirmed it to be off. But a node that was off has
+No clock proves whether this node served before or after an operator confirmed it to be off. But a node that was off has
 started its store since. It is therefore enough to know the servers that it has not heard between a start and a time at
-which it served. The times in the record are only shown to the operator.
+which it served. The times in the record are shown to the operator, and can reveal that the confirmation was wrong.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -28,6 +29,7 @@ from hasys.store.raft.awaited_survivor_file import identify_boot
 from hasys.store.raft.competing_survivors import list_held_groups
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.util import dataclass_json, group_state_files, records
+from hasys.util.group_state_files import GroupState
 from hasys.util.waiting import Attempts
 
 log = logging.getLogger(__name__)
@@ -40,6 +42,9 @@ RECENT_SECONDS = 10.0
 """How long a group counts as running after its right has ended. A witness that joins a survivor ends that right."""
 SETTLE_SECONDS = 3.0
 """The time after an election in which the replica records may still be those from before a reboot."""
+SAME_AGE_SECONDS = 5
+MAX_OLDER_GROUPS = 8
+"""The number of groups with a date of their own. A greeting must fit into a refusal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,10 +56,12 @@ class ServiceRecord:
     served_without: tuple[str, ...] = ()
     """The servers that had not been heard since the store's start when this node served."""
     may_serve_without: tuple[str, ...] = ()
-    """The same for a time when it was about to serve. After a reboot, nobody knows whether it did."""
+    """The same for a time when it was about to serve. After a power loss, nobody knows whether it did."""
     boot: str = ""
     data_times: Mapping[str, int] = field(default_factory=dict)
     """For each group, the last time at which its data here was known to be current, in Unix seconds."""
+    generation_time: int = 0
+    """When this node entered the generation, in Unix seconds, or 0."""
 
 
 def _parse(content: bytes) -> ServiceRecord:
@@ -73,6 +80,11 @@ def read(data_dir: Path) -> ServiceRecord | None:
 def write(data_dir: Path, record: ServiceRecord) -> None:
     """Save the record. Raises ``OSError``."""
     records.write(data_dir / FILE_NAME, dataclass_json.encode(record))
+
+
+def list_started_groups(run_dir: Path) -> set[str]:
+    """Return the groups that may accept writes. In a failed group, the other resources can still be serving."""
+    return {*group_state_files.read(run_dir, GroupState.SERVING), *group_state_files.read(run_dir, GroupState.FAILED)}
 
 
 class Engine(Protocol):
@@ -134,27 +146,35 @@ class ServiceRecorder:
         record, held = self._record_of(generation_id, [peer]), self._held
         held = held if self._clock() - self._held_at < RECENT_SECONDS else {}
         self._refresh_replicas()
+        times = dict.fromkeys(self._replicas, 0) | dict(record.data_times)
+        newest = max(times.values(), default=0)
+        older = sorted((at, name) for name, at in times.items() if at < newest - SAME_AGE_SECONDS)
         return ServiceClaim(
             has_served=record.has_served,
             served_without_peer=peer in record.served_without,
             holds_data=any(map(self.has_data, held)),
             is_unused=not record.has_served and any(replica.is_in_sync for replica in self._replicas.values()),
             held=held,
-            data_time=max(record.data_times.values(), default=0),
+            data_time=newest,
+            older_data_times={name: at for at, name in older[:MAX_OLDER_GROUPS]},
+            generation_time=record.generation_time,
         )
 
     async def run(
         self, engine: Engine, get_assignments: Callable[[], Assignments], get_members: Callable[[], Sequence[Member]]
     ) -> None:
         """Update the record until cancelled."""
-        async for _ in Attempts(math.inf, POLL_SECONDS):
-            self.on_heard(engine.joined_members())
-            if (generation_id := engine.generation_id()) is not None and not (engine.has_leader() and self._is_idle()):
-                servers = [
-                    m.name for m in get_members() if m.is_voter and m.runs_groups and m.name != self._config.name
-                ]
-                assignments = get_assignments() if engine.has_leader() else None
-                await self.update(generation_id, servers, assignments)
+        with closing(self):
+            async for _ in Attempts(math.inf, POLL_SECONDS):
+                self.on_heard(engine.joined_members())
+                if (generation_id := engine.generation_id()) is not None and not (
+                    engine.has_leader() and self._is_idle()
+                ):
+                    servers = [
+                        m.name for m in get_members() if m.is_voter and m.runs_groups and m.name != self._config.name
+                    ]
+                    assignments = get_assignments() if engine.has_leader() else None
+                    await self.update(generation_id, servers, assignments)
 
     async def update(self, generation_id: int, servers: Collection[str], assignments: Assignments | None) -> None:
         """Observe this node once, and save what has changed. There are ``assignments`` only with a leader."""
@@ -163,15 +183,16 @@ class ServiceRecorder:
         without = {*record.served_without} - self._heard
         pending = unheard if retained else {*record.may_serve_without} - self._heard
         is_due = self._clock() - self._sampled_at >= SAVE_SECONDS
-        serving = held & self._serving
+        serving = started = held & self._serving
         if held - serving or (held and is_due):
-            self._sampled_at, state = self._clock(), group_state_files.GroupState.SERVING
-            serving = held & (await asyncio.to_thread(group_state_files.read, self._config.run_dir, state)).keys()
+            self._sampled_at, run_dir = self._clock(), self._config.run_dir
+            serving = held & (await asyncio.to_thread(group_state_files.read, run_dir, GroupState.SERVING)).keys()
+            started = serving or held & await asyncio.to_thread(list_started_groups, run_dir)
         self._serving, current = serving, serving | self._list_current_standbys()
         self._record = record = replace(
             record,
             has_served=record.has_served or bool(serving),
-            served_without=tuple(sorted(without | unheard if serving else without)),
+            served_without=tuple(sorted(without | unheard if started else without)),
             may_serve_without=tuple(sorted(pending)),
             data_times=self._list_known_times(record) | dict.fromkeys(current, now().seconds),
         )
@@ -179,10 +200,20 @@ class ServiceRecorder:
         is_urgent |= self._saved is None or replace(self._saved, data_times=record.data_times) != record
         if record != self._saved and (is_urgent or self._clock() - self._saved_at >= SAVE_SECONDS):
             self._saved, self._saved_at = record, self._clock()
-            try:
-                await asyncio.to_thread(write, self._config.data_dir, record)
-            except OSError as e:
-                log.warning("cannot write %s: %s", self._config.data_dir / FILE_NAME, e.strerror)
+            await asyncio.to_thread(self._write, record)
+
+    def close(self) -> None:
+        """Record that a retained group has not started, so that the next boot need not assume it."""
+        record, at = self._saved, self._clock()
+        is_idle = self._keepalive is not None and not list_held_groups(self._keepalive)
+        if record and record.may_serve_without and is_idle and self._held_at < at - RECENT_SECONDS < self._keepalive_at:
+            self._write(replace(record, may_serve_without=()))
+
+    def _write(self, record: ServiceRecord) -> None:
+        try:
+            write(self._config.data_dir, record)
+        except OSError as e:
+            log.warning("cannot write %s: %s", self._config.data_dir / FILE_NAME, e.strerror)
 
     def _is_idle(self) -> bool:
         """Return whether there is no replica to observe, and nothing to correct in the record."""
@@ -195,7 +226,9 @@ class ServiceRecorder:
         if (record := self._record) is None:
             return ServiceRecord(generation_id, True, tuple(servers), boot=self._boot)
         if record.generation_id != generation_id:
-            return ServiceRecord(generation_id, boot=self._boot, data_times=record.data_times)
+            return ServiceRecord(
+                generation_id, boot=self._boot, data_times=record.data_times, generation_time=now().seconds
+            )
         return record
 
     def _observe_rights(self, assignments: Assignments | None) -> tuple[set[str], bool]:

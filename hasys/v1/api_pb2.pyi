@@ -2414,6 +2414,48 @@ class ClusterView(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class OlderDataTimesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> _timestamp_pb2.Timestamp: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _timestamp_pb2.Timestamp | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class RivalOlderDataTimesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> _timestamp_pb2.Timestamp: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _timestamp_pb2.Timestamp | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     LEADER_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
@@ -2432,6 +2474,8 @@ class ClusterView(_message.Message):
     BEHIND_FIELD_NUMBER: _builtins.int
     MEMBER_FIELD_NUMBER: _builtins.int
     DATA_TIMES_FIELD_NUMBER: _builtins.int
+    OLDER_DATA_TIMES_FIELD_NUMBER: _builtins.int
+    RIVAL_OLDER_DATA_TIMES_FIELD_NUMBER: _builtins.int
     DETECTION_FIELD_NUMBER: _builtins.int
     DETECTION_TIME_FIELD_NUMBER: _builtins.int
     ARBITER_FIELD_NUMBER: _builtins.int
@@ -2489,6 +2533,14 @@ class ClusterView(_message.Message):
         """While two servers have each continued alone: for each, the time of its newest data by its own clock, if known."""
 
     @_builtins.property
+    def older_data_times(self) -> _containers.MessageMap[_builtins.str, _timestamp_pb2.Timestamp]:
+        """By group, the time of the leader's data that is older than its entry in `data_times`. Zero means unknown."""
+
+    @_builtins.property
+    def rival_older_data_times(self) -> _containers.MessageMap[_builtins.str, _timestamp_pb2.Timestamp]:
+        """The same for the server in `rival`."""
+
+    @_builtins.property
     def detection(self) -> _objects_pb2.Detection:
         """The configured heartbeat interval and number of misses, if any."""
 
@@ -2521,6 +2573,8 @@ class ClusterView(_message.Message):
         behind: _builtins.int = ...,
         member: _builtins.str = ...,
         data_times: _abc.Mapping[_builtins.str, _timestamp_pb2.Timestamp] | None = ...,
+        older_data_times: _abc.Mapping[_builtins.str, _timestamp_pb2.Timestamp] | None = ...,
+        rival_older_data_times: _abc.Mapping[_builtins.str, _timestamp_pb2.Timestamp] | None = ...,
         detection: _objects_pb2.Detection | None = ...,
         detection_time: _duration_pb2.Duration | None = ...,
         arbiter: _builtins.str = ...,
@@ -2532,7 +2586,7 @@ class ClusterView(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent_voter", b"absent_voter", "arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "data_times", b"data_times", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "last_node", b"last_node", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent_voter", b"absent_voter", "arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "data_times", b"data_times", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "last_node", b"last_node", "leader", b"leader", "member", b"member", "name", b"name", "older_data_times", b"older_data_times", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "rival_older_data_times", b"rival_older_data_times", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -26,6 +26,26 @@ class Hello(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class OlderDataTimesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     NETWORK_FIELD_NUMBER: _builtins.int
@@ -40,6 +60,8 @@ class Hello(_message.Message):
     SERVED_ALONE_FIELD_NUMBER: _builtins.int
     NEVER_SERVED_FIELD_NUMBER: _builtins.int
     DATA_TIME_FIELD_NUMBER: _builtins.int
+    OLDER_DATA_TIMES_FIELD_NUMBER: _builtins.int
+    GENERATION_TIME_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     name: _builtins.str
     network: _builtins.int
@@ -66,6 +88,12 @@ class Hello(_message.Message):
     """The sender is a survivor that has taken replicated data over, but has never served it in this generation."""
     data_time: _builtins.int
     """The time of the sender's newest data by its own clock, in Unix seconds, or 0."""
+    generation_time: _builtins.int
+    """When the sender entered its cluster generation, by the same clock, or 0."""
+    @_builtins.property
+    def older_data_times(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The same for the groups whose data is older. A Refusal has room for few."""
+
     def __init__(
         self,
         *,
@@ -83,10 +111,12 @@ class Hello(_message.Message):
         served_alone: _builtins.bool = ...,
         never_served: _builtins.bool = ...,
         data_time: _builtins.int = ...,
+        older_data_times: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        generation_time: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blank", b"blank", "cluster_id", b"cluster_id", "data_time", b"data_time", "history", b"history", "level", b"level", "name", b"name", "network", b"network", "never_served", b"never_served", "number", b"number", "process", b"process", "protocol", b"protocol", "served_alone", b"served_alone", "serves", b"serves", "survivor_term", b"survivor_term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blank", b"blank", "cluster_id", b"cluster_id", "data_time", b"data_time", "generation_time", b"generation_time", "history", b"history", "level", b"level", "name", b"name", "network", b"network", "never_served", b"never_served", "number", b"number", "older_data_times", b"older_data_times", "process", b"process", "protocol", b"protocol", "served_alone", b"served_alone", "serves", b"serves", "survivor_term", b"survivor_term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

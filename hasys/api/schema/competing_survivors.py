@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import describe_time
 from hasys.model.progress import format_time_left
 from hasys.v1 import api_pb2 as api
@@ -26,12 +26,13 @@ def describe_competing_survivors(status: api.StatusResponse) -> str:
 
 
 def describe_data_times(status: api.StatusResponse) -> list[str]:
-    """Return a line about the age of the data on each of the two servers."""
-    cluster = status.cluster
-    return [
-        describe_data_time(node, cluster.data_times[node].seconds if node in cluster.data_times else 0)
-        for node in sorted((cluster.leader, cluster.rival))
-    ]
+    """Return lines about the age of the data on each of the two servers, and of its groups with older data."""
+    cluster, lines = status.cluster, list[str]()
+    older = {cluster.leader: cluster.older_data_times, cluster.rival: cluster.rival_older_data_times}
+    for node, times in sorted(older.items()):
+        lines.append(describe_data_time(node, cluster.data_times[node].seconds if node in cluster.data_times else 0))
+        lines += [concat(group, ": ", describe_data_time(node, times[group].seconds)) for group in sorted(times)]
+    return lines
 
 
 def describe_data_time(node: str, unix_time: int) -> str:

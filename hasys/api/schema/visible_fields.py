@@ -98,7 +98,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "ClusterView": Fields(
         "name leader term quorum voters profile failover_bound time policy commits role silent home rival heir behind "
         "member detection detection_time arbiter unfinished_commands absent_voter data_times",
-        shared_text="policy_change last_node",
+        shared_text="policy_change last_node", by_group="older_data_times rival_older_data_times",
     ),
     "CommitView": Fields("count median p90 p99 longest"),
     "NodeView": Fields(

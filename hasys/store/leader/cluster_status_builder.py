@@ -188,6 +188,8 @@ class StatusBuilder:
             home=self._machine.primary_site,
             rival=status.competitor,
             data_times={name: Timestamp(seconds=at) for name, at in status.data_times.items() if at},
+            older_data_times=_to_timestamps(status.older_data_times.get(status.leader or "", {})),
+            rival_older_data_times=_to_timestamps(status.older_data_times.get(status.competitor, {})),
             heir=self._machine.next_generation_starter,
             behind=max(status.generations_behind, self._machine.generations_behind),
             unfinished_commands=records_to_show(cluster, self._machine.list) if cluster else (),
@@ -613,6 +615,10 @@ def mark_unknown_if_node_lost(report: api.ResourceView | api.MonitorView, condit
         last = msg("group_status.last_reported", "last reported as {state}", state=standard_term(report.state))
         set_prose(report, message=join_texts("; ", filter(None, (last, get_prose(report, "message")))))
         report.state = "Unknown"
+
+
+def _to_timestamps(unix_times: Mapping[str, int]) -> dict[str, Timestamp]:
+    return {name: Timestamp(seconds=at) for name, at in unix_times.items()}
 
 
 def _rounded_duration(value: float) -> Duration:

@@ -369,6 +369,8 @@ class Transport:
             served_alone=claim.served_without_peer or claim.holds_data,
             never_served=claim.is_unused,
             data_time=claim.data_time,
+            older_data_times=claim.older_data_times,
+            generation_time=claim.generation_time,
         )
 
     async def _dial(self, peer: Peer, path: PeerPath, sender: connections.Sender) -> bool:

@@ -43,8 +43,7 @@ class CompetingSurvivors:
     def __init__(self, state: RaftState, elections: Elections, timeout: float) -> None:
         self._state, self._elections, self._timeout = state, elections, timeout
         self._seen_at: dict[str, float] = {}
-        self.data_times: dict[str, int] = {}
-        """The ``Hello.data_time`` of each competitor."""
+        self._hellos: dict[str, pb.Hello] = {}
         self.has_data: Callable[[str], bool] = lambda group: True
         """Returns whether a group has replicated data."""
         self._reporters: set[str] = set()
@@ -66,6 +65,10 @@ class CompetingSurvivors:
         if not (survivors := self._state.membership.left_behind.intersection(self._seen_at)):
             return Wait()
         return Wait(survivors, self._served | self._served_before_boot)
+
+    def get_hello(self, peer: str) -> pb.Hello:
+        """Return the last greeting of a competitor, or an empty one if only its guard has been heard."""
+        return self._hellos.get(peer, pb.Hello())
 
     def restore(self, wait: Wait, *, is_same_boot: bool) -> None:
         """Continue the wait of the previous store process."""
@@ -94,7 +97,7 @@ class CompetingSurvivors:
         if own.survivor_term_for(name, peer):
             if hello.survivor_term or hello.served_alone:
                 self._record_competitor(peer)
-                self.data_times[peer] = hello.data_time
+                self._hellos[peer] = hello
             return False
         is_orphaned = name in own.left_behind and is_past_grace and not self._elections.has_live_leader()
         return bool(hello.survivor_term) and (hello.number > own.generation or is_orphaned)

@@ -181,8 +181,12 @@ class RaftEngine:
             )
         status = build_status(core, transport, self._callbacks.get_path_faults(), asyncio.get_running_loop().time())
         if survivor := core.competitors.survivors.present:
-            own, other = self._get_service_claim(core, survivor), core.competitors.survivors.data_times.get(survivor, 0)
-            status = replace(status, data_times={core.name: own.data_time, survivor: other})
+            own, other = self._get_service_claim(core, survivor), core.competitors.survivors.get_hello(survivor)
+            status = replace(
+                status,
+                data_times={core.name: own.data_time, survivor: other.data_time},
+                older_data_times={core.name: own.older_data_times, survivor: other.older_data_times},
+            )
         return status
 
     def awaited_remote_members(self) -> tuple[str, ...]:
@@ -428,7 +432,7 @@ class RaftEngine:
         self._schedule_advance()  # The peer may be a new competitor.
         if core.competitors.on_other_generation(peer, hello):
             claim = self._get_service_claim(core, peer)
-            has_writes = claim.served_without_peer or (claim.has_served and hello.never_served)
+            has_writes = claim.may_outdate(hello.generation_time, is_survivor_unused=hello.never_served)
             if hello.survivor_term and (has_writes or claim.holds_data):
                 self._stop_with_error(CompeteWithSurvivor(peer, core.membership, claim.held, has_writes=has_writes))
             else:

@@ -42,9 +42,9 @@ class Node:
 
     def observe(self, state: str = "idle", *joined: str, has_leader: bool = False) -> None:
         web = (("web", 5),)
-        held, retained = web * (state in ("serving", "starting")), web * (state != "idle")
-        is_started = state in ("serving", "frozen")
-        group_state_files.write(self.config.run_dir, "web", GroupState.SERVING if is_started else GroupState.INACTIVE)
+        held, retained = web * (state in ("serving", "starting", "failed")), web * (state != "idle")
+        states = {"serving": GroupState.SERVING, "frozen": GroupState.SERVING, "failed": GroupState.FAILED}
+        group_state_files.write(self.config.run_dir, "web", states.get(state, GroupState.INACTIVE))
         self.recorder.on_keepalive(KeepAlive("demo", "n1", "boot", 1, 1, None, None, held, retained=retained))
         self.recorder.on_heard(joined)
         asyncio.run(self.recorder.update(GENERATION, ["n2"], Assignments({}) if has_leader else None))
@@ -82,6 +82,40 @@ def test_power_loss_just_after_a_start_cannot_hide_it(config: NodeConfig, state:
     assert not node.claim.served_without_peer
     node.reboot()
     assert node.claim.served_without_peer == counts
+
+
+@pytest.mark.parametrize(("state", "counts"), [("token", False), ("starting", True)])
+def test_orderly_shutdown_proves_that_a_token_was_not_used(config: NodeConfig, state: str, counts: bool) -> None:
+    node = Node(config)
+    node.observe(state)
+    node.recorder.close()
+    node.reboot()
+    assert node.claim.served_without_peer == counts
+
+
+def test_failed_group_may_have_writes_but_does_not_count_as_used(config: NodeConfig) -> None:
+    node = Node(config)
+    node.observe("failed")
+    assert (node.claim.served_without_peer, node.claim.is_unused, node.claim.data_time) == (True, True, 0)
+
+
+@pytest.mark.parametrize(("confirmed_after", "competes"), [(-60, True), (0, False), (60, False)])
+def test_service_after_a_wrong_confirmation_counts_after_a_reboot(
+    config: NodeConfig, confirmed_after: int, competes: bool
+) -> None:
+    node = Node(config)
+    node.observe("serving", "n2")
+    node.reboot()
+    assert node.claim.may_outdate(node.claim.data_time + confirmed_after, is_survivor_unused=False) == competes
+    assert not node.claim.may_outdate(0, is_survivor_unused=False), "an earlier version sends no time"
+    assert node.recorder.claim_against("n2", GENERATION + 1).generation_time >= node.claim.data_time
+
+
+def test_newest_group_does_not_hide_older_ones(config: NodeConfig) -> None:
+    node = Node(config)
+    service_record.write(config.data_dir, ServiceRecord(GENERATION, data_times={"db": 900, "mail": 899, "files": 100}))
+    node.reboot()
+    assert (node.claim.data_time, node.claim.older_data_times) == (900, {"files": 100, "web": 0})
 
 
 def test_frozen_group_counts_only_for_a_moment(config: NodeConfig) -> None:

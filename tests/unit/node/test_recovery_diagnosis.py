@@ -378,6 +378,10 @@ def test_choice_between_two_servers_has_the_time_of_each() -> None:
     *_, first, second = diagnosis.diagnose(situation, Request()).findings
     assert has_message(first, "survivor.no_data_time", node="n1")
     assert has_message(second, "survivor.data_time", node="n2", time=describe_time(60))
+    situation.status.cluster.rival_older_data_times["web"].seconds = 7
+    older = diagnosis.diagnose(situation, Request()).findings[-1]
+    assert older.startswith("web: ")
+    assert has_message(older, "survivor.data_time", node="n2", time=describe_time(7))
 
 
 @pytest.mark.parametrize(("last_node", "is_left_alone"), [("n1", False), ("n2", True)])

@@ -78,7 +78,7 @@ def test_member_of_the_old_generation_competes_only_if_it_says_so(
     """An earlier version never says so."""
     hello = Hello(number=1, served_alone=served_alone, data_time=77)
     assert not survivors.on_other_generation("n2", hello, is_past_grace=True)
-    assert (survivors.wait, survivors.data_times) == ((Wait(N2), {"n2": 77}) if served_alone else (Wait(), {}))
+    assert (survivors.wait, survivors.get_hello("n2").data_time) == ((Wait(N2), 77) if served_alone else (Wait(), 0))
 
 
 def test_survivor_that_serves_one_group_starts_no_other(survivors: CompetingSurvivors) -> None:
