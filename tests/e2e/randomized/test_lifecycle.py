@@ -8,7 +8,9 @@ from random import Random
 import pytest
 
 from hasys.lab.cluster import runs
-from tests.e2e.randomized.lifecycle import steps
+from tests.e2e.randomized.lifecycle import advice, steps
+from tests.e2e.randomized.lifecycle.administrator import Administrator
+from tests.e2e.randomized.lifecycle.checks import Violation
 from tests.e2e.randomized.lifecycle.runner import run
 from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE, EPISODE_TOPOLOGIES, TOPOLOGIES
 from tests.e2e.randomized.lifecycle.world import running_world
@@ -31,6 +33,17 @@ def test_dead_disk_fails_over_and_one_command_starts_a_lone_server(topology: str
     script, records = ("failing-disks:active", loss), Path(f"out/lifecycle-lasting-{topology}")
     with running_world(TOPOLOGIES[topology], ["postgresql", "directory"], print, with_controls=True) as world:
         assert run(world, seed=1, script=script, records=records) == len(script)
+
+
+@pytest.mark.deep
+def test_administrator_notices_a_loss_that_was_announced_without_a_date(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(advice, "find_loss_dates", lambda output, group: [])
+    with running_world(TOPOLOGIES["gateway"], ["directory"], print) as world:
+        administrator = Administrator(world, Random(1))
+        for step in ("repair", "outdate:n2"):
+            administrator.run(step)
+        with pytest.raises(Violation, match="writes of directory left the service, and no prompt had said so"):
+            administrator.run("recover:n2")
 
 
 @pytest.mark.deep

@@ -7,7 +7,14 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.e2e.randomized.lifecycle.advice import Command, PowerOn, find_advice, find_loss_dates, find_presumed_off
+from tests.e2e.randomized.lifecycle.advice import (
+    Command,
+    PowerOn,
+    find_advice,
+    find_chosen_node,
+    find_loss_dates,
+    find_presumed_off,
+)
 from tests.e2e.randomized.lifecycle.ledger import Consent, Ledger
 from tests.support.messages import english
 
@@ -41,6 +48,7 @@ def test_only_a_dated_warning_about_the_group_announces_a_loss() -> None:
     dated = "WARNING: db: what clients saved after 2030-01-31 14:05:30 UTC WILL BE LOST."
     assert find_loss_dates(dated, "db") == [datetime(2030, 1, 31, 14, 5, 30, tzinfo=UTC).timestamp()]
     assert not find_loss_dates(dated, "shop")
+    assert not find_loss_dates(f"{dated}\nWARNING: shop: whatever clients saved WILL BE LOST.", "shop")
     assert not find_loss_dates("WARNING: db: whatever clients saved WILL BE LOST.", "db")
     assert not find_loss_dates(f"db has the data of 2030-01-31 14:05:30\n{english('recover.no_loss')}", "db")
 
@@ -48,6 +56,16 @@ def test_only_a_dated_warning_about_the_group_announces_a_loss() -> None:
 def test_consent_covers_only_the_writes_after_its_date() -> None:
     ledger = Ledger([Consent(25.0, 40.0)])
     assert ledger.audit(WRITES, {1}, 50.0, may_owe=False) == [2]
+
+
+def test_choice_gives_up_no_write_of_the_chosen_side() -> None:
+    ledger = Ledger([Consent(-math.inf, 40.0, kept={1, 2})])
+    assert ledger.audit(WRITES, {1}, 50.0, may_owe=False) == [2]
+
+
+@pytest.mark.parametrize(("command", "node"), [("recover --to n2", "n2"), ("site yield n2", "n1"), ("recover", "")])
+def test_chosen_side_is_found_in_the_command(command: str, node: str) -> None:
+    assert find_chosen_node(command.split(), MEMBERS[:2]) == node
 
 
 def test_consent_covers_neither_later_writes_nor_those_that_have_returned() -> None:

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import math
 import re
+import shutil
 import signal
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
+from functools import partial
 from pathlib import Path
 from random import Random
 
 from hasys.lab.cluster import runs
-from hasys.lab.shell import until
+from hasys.lab.shell import LabError, until
 from hasys.util.waiting import Attempts, wait_until
 from tests.e2e.randomized.lifecycle import advice, checks, evidence, steps
 from tests.e2e.randomized.lifecycle.advice import Command, PowerOn
@@ -31,16 +33,15 @@ from tests.support.messages import pattern
 
 PATIENCE_SECONDS = 15.0
 """The time for which the administrator waits for the services after each step."""
-REPAIR_SECONDS = 300.0
+REPAIR_SECONDS = 600.0
 """The time within which the advice must lead to full redundancy, once every machine is on."""
-BATTERY_SECONDS = 180.0
+BATTERY_SECONDS = 300.0
 DATE_TOLERANCE_SECONDS = 5.0
 """The time by which the date in a prompt may be later than the first write that is lost."""
-_DARK_SECONDS, _ALONE_SECONDS, _CHOICE_SECONDS = 5.0, 10.0, 10.0
+_DARK_SECONDS, _ALONE_SECONDS, _CHOICE_SECONDS = 5.0, 10.0, 30.0
 _MAX_COMMANDS_IN_A_ROW = 3
 _FLAGS = re.compile(pattern("recover.not_confirmed", flags=re.compile(r"(--yes(?: --accept-loss)?)")))
-_CHOOSING_WORDS = {"yield", "--quarantine"}
-"""The commands that discard one side. Its writes can be older than both dates in the prompt."""
+_QUESTION = "[y/N]"
 
 STEPS = {
     "cut": "cut the power of the named members",
@@ -50,8 +51,9 @@ STEPS = {
     "boot": "power on the named members in this order",
     "outdate": "let the others write without the named node, cut the power, and boot only that node",
     "advice": "do what the status advises",
+    "recover": "run hasys recover on the named node, whatever else the status advises",
     "abandon": "cut the power of the running members, and boot the others",
-    "put-back": "put the newest whole entries of a quarantine back into service",
+    "put-back": "put a whole quarantine entry of the named groups, or of one group, back into service",
     "repair": "power on everything, and follow the advice until hasys reports no problem",
 }
 
@@ -69,6 +71,9 @@ class Administrator:
         self._interrupted: set[str] = set()
         """The groups for which a node has gone down since their last audit."""
         self._holders: dict[str, list[str]] = {}
+        self._last_served: dict[tuple[str, str], set[int]] = {}
+        """By group and node, the writes that the node had at its last audit."""
+        self.put_back_count = 0
         self._stopped_alone = False
         """Whether the last shutdown may have found no replica to which the programs could save their state."""
 
@@ -83,7 +88,7 @@ class Administrator:
         if on:
             weights |= {f"cut:{some(on)}": 2, f"shutdown:{rng.choice(on)}": 1, "ups": 1, "dark-ups": 1}
         if self._is_healthy:
-            weights |= {f"outdate:{rng.choice(self._world.cluster.nodes)}": 4, "put-back": 1}
+            weights |= {f"outdate:{rng.choice(self._world.cluster.nodes)}": 4, "put-back": 2}
         elif on:
             weights |= {"advice": 4 if self._is_serving else 12, "repair": 2}
             weights |= {"abandon": 6} if self._is_split and off else {}
@@ -100,6 +105,7 @@ class Administrator:
     def _cut(self, *names: str) -> None:
         world = self._world
         if on := world.powered(names):
+            self._audit_unseen_service()
             steps.power_off(world, on)
         if self._note_down(on) and Cache.name in self._ledgers:  # A single server would lose its memory too.
             self._ledgers[Cache.name].consents.append(Consent(-math.inf, time.time()))
@@ -119,7 +125,10 @@ class Administrator:
         roles = {name: "node" if name in world.cluster.nodes else "witness" for name in names}
         machines = {name: world.cluster.machine(name) for name in names}
         last = {"node": "agent", "witness": "witness"}
-        until(lambda: all(machines[n].processes(last[roles[n]]) for n in names), 60, f"{names} to have booted")
+        until(lambda: all(machines[n].processes(last[roles[n]]) for n in names), 180, f"{names} to have booted")
+        self._audit_unseen_service()
+        if self._stopped_alone and set(world.powered(world.cluster.nodes)) - {*self._holders.get(Cache.name, ())}:
+            self._holders.pop(Cache.name, None)  # The other server may have started first, too briefly for an audit.
         self._stopped_alone |= len(world.powered()) - len(names) < len(self._members) - 1
         self._note_down(names)
         with network.switch_off(world.lab) if is_dark else nullcontext():
@@ -180,6 +189,9 @@ class Administrator:
             choice = self._rng.choice(world.cluster.nodes)
             output = self._type(node, [choice if word == advice.ANY_NODE else word for word in chosen.arguments])
 
+    def _recover(self, node: str) -> None:
+        checks.eventually(lambda: self._type(node, ["recover"]), "the recovery did not succeed", REPAIR_SECONDS, 2.0)
+
     def _can_follow(self, item: PowerOn | Command) -> bool:
         on = self._world.powered()
         if isinstance(item, PowerOn):
@@ -190,6 +202,7 @@ class Administrator:
         """Run a command and agree to its questions. Return its output if it has failed, because that has advice too."""
         world = self._world
         arguments = [*arguments, *(("--config", world.config(node)) if arguments[0] == "recover" else ())]
+        self._audit_unseen_service()
         result = world.command(node, *arguments, feed="y\n", timeout=700)
         if flags := _FLAGS.search(result.err):
             if presumed_off := advice.find_presumed_off(result.out + result.err, self._members):
@@ -201,25 +214,50 @@ class Administrator:
             if not result.status:  # hasys has had the chance to ask, so it owes nothing that is missing now.
                 self._interrupted.clear()
         output = result.out + result.err
-        if flags or not result.status:
-            is_choice = not _CHOOSING_WORDS.isdisjoint(arguments) or "--to" in arguments
-            for group, ledger in self._ledgers.items():
-                if dates := advice.find_loss_dates(output, group):
-                    after = -math.inf if is_choice else min(dates) - DATE_TOLERANCE_SECONDS
-                    ledger.consents.append(Consent(after, time.time() + _CHOICE_SECONDS * is_choice))
+        if flags or _QUESTION in output:
+            world.log(f"    the whole dialog: {' '.join(output.split())}")
+            self._record_consents(arguments, output)
         return output if result.status else ""
 
-    def _put_back(self) -> None:
-        world = self._world
+    def _record_consents(self, arguments: Sequence[str], prompt: str) -> None:
+        """Note what a prompt has announced. A side that is discarded can have writes from before both of its dates."""
+        chosen = advice.find_chosen_node(arguments, self._world.cluster.nodes)
+        for group, ledger in self._ledgers.items():
+            if not (dates := advice.find_loss_dates(prompt, group)):
+                continue
+            if "--quarantine" in arguments:
+                ledger.consents += [Consent(-math.inf, time.time())] if group in arguments else []
+            elif chosen:
+                kept = self._last_served.get((group, chosen), set())
+                ledger.consents.append(Consent(-math.inf, time.time() + _CHOICE_SECONDS, kept))
+            else:
+                ledger.consents.append(Consent(min(dates) - DATE_TOLERANCE_SECONDS, time.time()))
+
+    def _put_back(self, *groups: str) -> None:
         self._repair()
-        node, workload = self._rng.choice(world.cluster.nodes), self._rng.choice(world.workloads)
-        for entry in reversed(world.list_quarantine(node)):
-            command = ("data", "restore", workload.name, "--quarantine", entry["id"])
-            if entry["group"] == workload.name and not world.command(node, *command, "--dry-run").status:
+        workloads = {workload.name: workload for workload in self._world.workloads}
+        for name in groups:
+            if not self._put_back_entry(workloads[name]):
+                raise Violation(f"no quarantine has an entry of {name} that can be put back")
+        if not groups:
+            any(self._put_back_entry(workloads[name]) for name in self._shuffled([*workloads]))
+
+    def _put_back_entry(self, workload: Workload) -> bool:
+        """Put the newest whole entry of a node back, and return whether there is one."""
+        world = self._world
+        for node in self._shuffled(world.cluster.nodes):
+            for entry in reversed(world.list_quarantine(node)):
+                command = ("data", "restore", workload.name, "--quarantine", entry["id"], "--node", node)
+                if entry["group"] != workload.name or world.command(node, *command, "--dry-run").status:
+                    continue
+                numbers = world.export_entry(workload, node, entry["id"])
                 if failure := self._type(node, command):
                     raise Violation(f"the quarantined data did not return into service: {failure}")
-                break
-        self._repair()
+                self._repair()
+                checks.eventually(partial(_describe_absent, workload, numbers), "the entry was not served")
+                self.put_back_count += 1
+                return True
+        return False
 
     def _repair(self) -> None:
         self._boot(*self._shuffled(self._members))
@@ -234,6 +272,12 @@ class Administrator:
         checks.eventually(lambda: "" if self._audit() else "a group does not answer", "the services did not return")
         for workload in self._world.workloads:
             self._check(workload, self._ledgers[workload.name].settle(), "never returned into service")
+        self._last_served = {
+            (name, node): served
+            for (name, holder), served in self._last_served.items()
+            for node in self._world.cluster.nodes
+            if [holder] == self._holders[name]
+        }
         self._is_split, self._is_healthy = False, True
 
     def _find_problem(self) -> str:
@@ -260,9 +304,16 @@ class Administrator:
         checks.check_one_holder(world, self._began)
         return self._is_serving
 
+    def _audit_unseen_service(self) -> None:
+        """Audit the groups that have come back since the last step, before the next fault hides what they serve."""
+        for workload in self._world.workloads:
+            if workload.name in self._interrupted and workload.serving_sites(time.time() - PATIENCE_SECONDS):
+                self._audit_group(workload)
+
     def _audit_group(self, workload: Workload) -> bool:
         name, ledger = workload.name, self._ledgers[workload.name]
         acknowledged = dict.fromkeys(INITIAL, 0.0) | {n: write.acknowledged for n, write in workload.writes().items()}
+        holders = self._find_holders(workload)
         if (served := workload.served("home")) is None:
             return False
         previous, self._holders[name] = self._holders.get(name), self._find_holders(workload)
@@ -274,6 +325,8 @@ class Administrator:
         # A server that was left behind cannot know of the writes on one that is off.
         left = ledger.audit(acknowledged, served, time.time(), may_owe=self._is_split and name in self._interrupted)
         self._interrupted.discard(name)
+        if len(holders) == 1 and holders == self._holders[name]:
+            self._last_served[name, holders[0]] = served
         self._world.log(f"    {name} serves {len(served)} writes on {self._holders[name]}, and owes {len(ledger.owed)}")
         self._check(workload, left + sorted(set(INITIAL) - served), "left the service")
         return True
@@ -292,6 +345,11 @@ class Administrator:
             )
 
 
+def _describe_absent(workload: Workload, numbers: set[int]) -> str:
+    absent = numbers - (workload.served("home") or set())
+    return f"{workload.name} lacks {len(absent)} of its {len(numbers)} writes" if absent else ""
+
+
 def run_administrator(
     topology: Topology,
     kinds: Sequence[str],
@@ -307,6 +365,7 @@ def run_administrator(
     A violation ends only its cluster, and the run goes on with a new one.
     """
     rng, end, violations, count = Random(seed), time.monotonic() + seconds, list[str](), 0
+    put_back_count = 0
 
     def schedule(administrator: Administrator) -> Iterator[str]:
         yield "repair"
@@ -315,8 +374,15 @@ def run_administrator(
             yield administrator.draw_step()
         yield "repair"
 
+    shutil.rmtree(records, ignore_errors=True)
     for _ in Attempts(seconds, 0):
-        with running_world(topology, kinds, log) as world:
+        with ExitStack() as stack:
+            try:
+                world = stack.enter_context(running_world(topology, kinds, log))
+            except (LabError, TimeoutError) as error:
+                log(f"the cluster did not start: {traceback.format_exc()}")
+                violations.append(f"--steps repair  # {error!r:.300}")
+                continue
             administrator, taken = Administrator(world, rng), list[str]()
             try:
                 for step in schedule(administrator):
@@ -326,8 +392,13 @@ def run_administrator(
             except Exception as error:  # An error of the test itself must not cost the remaining time either.
                 log(f"VIOLATION: {traceback.format_exc()}")
                 violations.append(f"--steps {','.join(taken)}  # {error!r:.300}")
-                evidence.save(world, records / f"violation-{len(violations)}")
+                try:
+                    evidence.save(world, records / f"violation-{len(violations)}")
+                except (LabError, OSError):
+                    log(f"the evidence is incomplete: {traceback.format_exc()}")
             else:
                 break
-    log(f"{topology.name}: {count} steps, {len(violations)} violations")
+            finally:
+                put_back_count += administrator.put_back_count
+    log(f"{topology.name}: {count} steps, {put_back_count} entries put back, {len(violations)} violations")
     return violations

@@ -56,12 +56,21 @@ def find_presumed_off(output: str, members: Sequence[str]) -> list[str]:
 
 
 def find_loss_dates(output: str, group: str) -> list[float]:
-    """Return the dates with which a prompt announces a loss for the group. An undated warning has none."""
-    lines = [line for line in output.splitlines() if "No data will be lost" not in line]
-    own = [line for line in lines if re.search(rf"\b{re.escape(group)}\b|All groups|step down", line)]
-    if not any(_LOSS.search(line) for line in own):
-        return []
-    return _parse_dates("\n".join(own)) or _parse_dates(output)
+    """Return the dates with which a prompt announces a loss for the group. An undated warning has none.
+
+    A warning about one group needs a date of its own. A choice between two sides dates them in separate lines.
+    """
+    warnings = [line for line in output.splitlines() if _LOSS.search(line) and "No data will be lost" not in line]
+    if any(re.search("All groups|step down", line) for line in warnings):
+        return _parse_dates(output)
+    return _parse_dates("\n".join(line for line in warnings if re.search(rf"\b{re.escape(group)}\b", line)))
+
+
+def find_chosen_node(arguments: Sequence[str], nodes: Sequence[str]) -> str:
+    """Return the one of two servers whose data a command keeps, or "" if the command names none."""
+    if "--to" in arguments:
+        return arguments[arguments.index("--to") + 1]
+    return next(node for node in nodes if node not in arguments) if "yield" in arguments else ""
 
 
 def _parse_dates(text: str) -> list[float]:

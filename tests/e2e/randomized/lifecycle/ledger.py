@@ -15,6 +15,8 @@ class Consent:
 
     after: float
     until: float
+    kept: Set[int] = frozenset()
+    """The writes that it does not give up, because they are on the side that the administrator has chosen."""
 
 
 @dataclass
@@ -51,4 +53,5 @@ class Ledger:
         return lost
 
     def _is_given_up(self, number: int, since: float) -> bool:
-        return any(self._acknowledged[number] >= c.after and since <= c.until for c in self.consents)
+        consents = (consent for consent in self.consents if number not in consent.kept)
+        return any(self._acknowledged[number] >= consent.after and since <= consent.until for consent in consents)

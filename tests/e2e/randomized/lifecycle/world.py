@@ -160,12 +160,13 @@ class World:
                 del self._quarantined[key]
             for entry_id, entry in listed.items():
                 if entry["group"] == workload.name and (node, entry_id) not in self._quarantined:
-                    numbers = self._export(workload, node, entry_id)
+                    numbers = self.export_entry(workload, node, entry_id)
                     self.log(f"    {node} quarantined {len(numbers)} numbers of {workload.name}: {entry['reason']}")
                     self._quarantined[node, entry_id] = workload.name, numbers
         return set().union(*(numbers for group, numbers in self._quarantined.values() if group == workload.name))
 
-    def _export(self, workload: Workload, node: str, entry_id: str) -> set[int]:
+    def export_entry(self, workload: Workload, node: str, entry_id: str) -> set[int]:
+        """Return the numbers in one quarantine entry."""
         machine, export = self.cluster.machine(node), EXPORTS / entry_id
         machine.run("mkdir", "-p", str(EXPORTS))
         result = self._run(node, "quarantine", "export", entry_id, str(export), "--config", self.config(node))
