@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from hasys.api.schema import differences, fence_levels, proofs
@@ -10,6 +11,7 @@ from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
+from hasys.api.schema.kinds.ocf_resource import is_semisynchronous
 from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
@@ -122,7 +124,10 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         },
         volumes=frozenset(ref.name for ref in members if ref.kind == "ReplicatedVolume"),
         promotions={
-            ref.name: promotion_record_of(obj.ocf_resource.status)
+            ref.name: replace(
+                promotion_record_of(obj.ocf_resource.status),
+                is_semisynchronous=is_semisynchronous(obj.ocf_resource.spec.agent),
+            )
             for ref, obj in members.items()
             if obj.ocf_resource.spec.promotable and not obj.ocf_resource.metadata.HasField("deleting")
         },

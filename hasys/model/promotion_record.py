@@ -57,6 +57,8 @@ class PromotionRecord:
     """The last term in which each instance was current."""
     confirmed_move: str = ""
     """The token of the last planned move whose destination has received the primary's position."""
+    is_semisynchronous: bool = False
+    """Whether the primary waits for a Standby, but after a timeout acknowledges commits alone."""
 
     @property
     def is_serving(self) -> bool:

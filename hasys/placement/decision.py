@@ -32,6 +32,15 @@ class FenceRequest:
 
 
 @dataclass(frozen=True, slots=True)
+class StandbyDrop:
+    """Records that the instances of a promotable resource on these nodes are no longer current."""
+
+    group: str
+    resource: str
+    nodes: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
 class Event:
     """Records an event that is defined in hasys/model/event_catalog.py."""
 
@@ -50,7 +59,7 @@ class Event:
     """Whether the event is Normal, whatever severity its reason has."""
 
 
-DecisionStep = RecordWrite | FenceRequest | Event
+DecisionStep = RecordWrite | FenceRequest | StandbyDrop | Event
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from dataclasses import replace
 from hasys.model import event_catalog, placement_records
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.scheduled_jobs import describe_interruption
-from hasys.placement.decision import Change, Decision, DecisionStep, Event, FenceRequest, RecordWrite
+from hasys.placement.decision import Change, Decision, DecisionStep, Event, FenceRequest, RecordWrite, StandbyDrop
 from hasys.placement.failover_timing_breakdown import fault_duration
 from hasys.placement.node_conditions import NodeCondition, condition_of, node_timeout_start_time
 
@@ -104,6 +104,16 @@ class DecisionBuilder:
         """Delete a group together with its resources."""
         self.groups.pop(name)
         self._add_steps("Group", name, RecordWrite("Group", name, None))
+
+    def drop_standbys(self, name: str, resource: str, nodes: frozenset[str]) -> None:
+        """Keep these instances of a group's promotable resource from being promoted until they have caught up."""
+        promotions = dict(self.groups[name].promotions)
+        primary = promotions[resource].primary
+        promotions[resource] = replace(promotions[resource], current=promotions[resource].current - nodes)
+        self.groups[name] = replace(self.groups[name], promotions=promotions)
+        self._add_steps("Group", name, StandbyDrop(name, resource, nodes))
+        for node in sorted(nodes):
+            self.add_group_event(name, "InstanceDropped", resource=resource, node=primary, cause=node)
 
     def set_node_record(self, name: str, record: placement_records.NodeRecord) -> None:
         """Replace the record of a node."""

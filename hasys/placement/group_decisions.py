@@ -25,6 +25,7 @@ from hasys.placement import (
     post_failover_reboot,
     pre_switchover_sync,
     previous_holder_wait,
+    promotable_eligibility,
     restored_replicas,
     role_table_outcomes,
     rule_enforcement,
@@ -48,6 +49,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Decide what happens to one group, and record the result."""
     scheduled_operations.resume_if_due(builder, name)
     scheduled_operations.start_if_due(builder, name)
+    promotable_eligibility.drop_unwatched_standbys(builder, name)
     group = builder.groups[name]
     if adoptions.is_pinned(group):
         _record_phase(builder, name, adoptions.reconcile(builder, name))

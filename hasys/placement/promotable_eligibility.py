@@ -10,7 +10,9 @@ from dataclasses import replace
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.promotion_record import PromotionRecord, explain_wait_for_nodes
-from hasys.placement.node_conditions import condition_of
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.group_phase import has_stale_reports
+from hasys.placement.node_conditions import condition_of, has_recent_contact
 
 
 def find_fault(node: str, group: Group) -> str:
@@ -35,6 +37,28 @@ def must_return_to(node: str, group: Group, view: ClusterView) -> bool:
         for record in group.promotions.values()
     )
     return is_only_source and condition_of(replace(info, record=replace(info.record, drained=False)), view).is_ready
+
+
+def drop_unwatched_standbys(builder: DecisionBuilder, name: str) -> None:
+    """Rule out the Standbys of MariaDB while no agent could notice that the primary acknowledges commits alone."""
+    group, view = builder.groups[name], builder.view
+    holder = view.nodes.get(group.assignment.node)
+    if holder is None or holder.seen.agent_alive or not has_recent_contact(holder, view):
+        return
+    if holder.seen.released.get(name, 0) >= group.assignment.epoch or has_stale_reports(group, view):
+        return  # A fence or a reboot has ended the primary together with the agent.
+    for resource, record in group.promotions.items():
+        is_serving = record.is_semisynchronous and record.is_serving and record.primary == holder.name
+        standbys = record.current - {holder.name}
+        if is_serving and standbys and not any(_may_have_agent(node, view) for node in standbys):
+            builder.drop_standbys(name, resource, standbys)
+
+
+def _may_have_agent(name: str, view: ClusterView) -> bool:
+    node = view.nodes.get(name)
+    if node is None or condition_of(node, view).is_lost:
+        return False
+    return node.seen.agent_alive or not has_recent_contact(node, view)
 
 
 def rank(node: str, group: Group) -> tuple[int, int]:

@@ -29,6 +29,12 @@ from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 
+def find_unready_nodes(nodes: Mapping[str, pb.Node]) -> frozenset[str]:
+    """Return the nodes in contact whose agent may be down. A drained node shows that state in either case."""
+    states = NodeState.NOT_READY, NodeState.DRAINED
+    return frozenset(name for name, node in nodes.items() if node.status.state in states)
+
+
 def may_move_to(name: str, group: pb.Group, nodes: Mapping[str, pb.Node], groups: Mapping[str, pb.Group]) -> bool:
     """Return whether the group would move to a node by itself. Only the leader knows that, so doubt counts as no."""
     node, holder = nodes.get(name), nodes.get(group.status.assignment.node)
@@ -189,7 +195,7 @@ class PromotableInstanceManager(ReplicaManager):
             may_move_here=may_move_to(self._node, group, cache.nodes, cache.groups),
             destination=group.status.destination,
             destination_until=group.status.destination_until,
-            unready_nodes=frozenset(n for n, node in cache.nodes.items() if node.status.state == NodeState.NOT_READY),
+            unready_nodes=find_unready_nodes(cache.nodes),
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:

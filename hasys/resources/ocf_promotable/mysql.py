@@ -45,11 +45,6 @@ def is_mysql(agent: str) -> bool:
     return is_standard_agent(agent, ("mariadb", "mysql"))
 
 
-def is_semisynchronous(agent: str) -> bool:
-    """Return whether the agent sets up semisynchronous replication with GTIDs, and syncs each commit."""
-    return is_standard_agent(agent, ("mariadb",))
-
-
 def primary_start_options(agent: str) -> str:
     """Return the server options with which the last primary keeps its whole binary log after a crash.
 

@@ -18,7 +18,7 @@ from anyio import to_thread
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.kinds.ocf_resource import KIND, META_PREFIX, instance_name
+from hasys.api.schema.kinds.ocf_resource import KIND, META_PREFIX, instance_name, is_semisynchronous
 from hasys.linux.cgroup import MAX_KILL_PASSES
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -204,7 +204,7 @@ class PromotableService:
     @property
     def is_semisynchronous(self) -> bool:
         """Whether a commit is acknowledged once the primary's disk and any one Standby have it."""
-        return mysql.is_semisynchronous(self.resource.spec.agent)
+        return is_semisynchronous(self.resource.spec.agent)
 
     async def create_client(self) -> mysql.Client:
         return mysql.Client(await self.load_parameters())

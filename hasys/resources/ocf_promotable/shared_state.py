@@ -55,7 +55,7 @@ class GroupState:
     """The node to which a planned move is being prepared, or ""."""
     destination_until: int = 0
     unready_nodes: frozenset[str] = frozenset()
-    """The nodes whose guard is in contact, but whose agent may be down. A node that loses power is never among them."""
+    """The nodes whose guard is in contact, but whose agent may be down. A Ready node that loses power is not one."""
 
 
 class SharedState:

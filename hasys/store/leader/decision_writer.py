@@ -8,14 +8,14 @@ from math import inf
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.kinds import Ref, copy_object, unwrap
+from hasys.api.schema.kinds import RESOURCES, Ref, copy_object, unwrap, unwrap_resource
 from hasys.api.schema.prose_fields import clear_codes_if_too_large
 from hasys.api.schema.protobuf_time_conversion import duration, event_time
 from hasys.conversion.records import write_record
 from hasys.model import event_catalog
 from hasys.model.coded_messages import encode_codes
 from hasys.model.placement_records import FencingRecord, Record
-from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
+from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite, StandbyDrop
 from hasys.store.limits import MAX_EVENT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -45,6 +45,10 @@ def build_command(
                 operation = _fence_operation(step, fencing.fencing.spec, now)
                 records[Ref("Fencing", "", node)] = FencingRecord(operation.operation.metadata.name)
                 fence_operations.append(operation)
+            case StandbyDrop():
+                if (mutation := _drop_standbys(step, machine, revision)) is None:
+                    return None
+                command.mutations.append(mutation)
     for ref, record in records.items():
         stored = machine.get(ref)
         if stored is not None:
@@ -81,6 +85,19 @@ def _add_record_mutations(
         version = 0  # only an object's first mutation can be conditional
     if after.status != before.status:
         command.mutations.add(put_status=obj, expect_version=version)
+
+
+def _drop_standbys(drop: StandbyDrop, machine: ClusterStateMachine, revision: float) -> store_pb2.Mutation | None:
+    """Return the mutation for a drop, or None if the resource was deleted or has changed after ``revision``."""
+    stored = (machine.get(Ref(kind, drop.group, drop.resource)) for kind in RESOURCES)
+    obj = copy_object(next(filter(None, stored), pb.Object()))
+    if (resource := unwrap_resource(obj)) is None or resource.metadata.resource_version > revision:
+        return None
+    promotion = resource.status.promotion
+    promotion.revision += 1  # An agent's change that is based on the previous state must fail.
+    for node in drop.nodes:
+        promotion.instances[node].data = pb.PromotableInstance.Outdated
+    return store_pb2.Mutation(put_status=obj, expect_version=resource.metadata.resource_version)
 
 
 def _fence_operation(request: FenceRequest, spec: pb.FencingSpec, now: Timestamp) -> pb.Object:

@@ -156,16 +156,21 @@ def test_drain_returns_to_its_node_if_replication_fails_after_the_check(
         assert "CommitsGivenUp" not in cluster.hasys("events", "-o", "json")
 
 
-def test_mariadb_loses_no_commit_if_its_agent_the_link_and_then_the_active_fail() -> None:
+@pytest.mark.parametrize("case", ["one agent", "both agents"])
+def test_mariadb_loses_no_commit_if_its_agent_the_link_and_then_the_active_fail(case: str) -> None:
     with promotable_service(MariaDB(), profile="wan") as service:
         cluster, lab, n1 = service.cluster, service.lab, service.cluster.machine("n1")
         cluster.apply(service.manifest())
         assert service.wait_settled() == "n1"
-        n1.freeze("node")  # The supervisor would start another agent.
-        n1.kill("agent")
+        machines = [n1, cluster.machine("n2")] if case == "both agents" else [n1]
+        supervisors = [machine.freeze("node") for machine in machines]  # They would start other agents.
+        for machine in machines:
+            machine.kill("agent")
         n1.run("sh", "-c", cut_replication(service))
         n1.run("mariadb", "-e", f"CREATE DATABASE {UNREPLICATED}", timeout=TIMEOUT_SECONDS)
         lab.power_off("n1")
+        for machine, pids in zip(machines[1:], supervisors[1:], strict=True):
+            machine.thaw(pids)
         service.until(lambda: service.latest_status()["phase"] == "Blocked", "the group to wait for n1")
         lab.power_on("n1")
         assert service.wait_settled() == "n1"

@@ -12,12 +12,14 @@ from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupR
 from hasys.model.promotion_record import PromotionRecord, identify_move
 from hasys.placement import node_selection, promotable_eligibility
 from hasys.placement.decide import evaluate_placement
+from hasys.placement.decision import StandbyDrop
 from hasys.placement.replicated_data.promotable import Promotable
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message
 from tests.support.placement.builders import with_changes
-from tests.support.placement.directories import decide_for, make_group, make_view
+from tests.support.placement.decisions import decide
+from tests.support.placement.directories import NOW, decide_for, make_group, make_view
 
 pytestmark = proves("K4")
 
@@ -196,3 +198,25 @@ def test_faulty_node_keeps_a_group_that_the_standby_could_not_start() -> None:
         "n2": with_changes(view.nodes["n2"], preflight_errors={"shop": "no such program"}),
     }
     assert evaluate_placement(replace(view, nodes=nodes)).groups["shop"].assignment.node == "n1"
+
+
+@pytest.mark.parametrize(
+    ("active", "standby", "is_semisynchronous", "is_dropped"),
+    [
+        pytest.param({"agent_alive": False}, {"agent_alive": False}, True, True, id="no agent"),
+        pytest.param({"agent_alive": False, "drained": True}, {"agent_alive": False}, True, True, id="drained"),
+        pytest.param({"agent_alive": False}, {"last_heard": 0.0, "confirmed": 0.0}, True, True, id="Standby lost"),
+        pytest.param({"agent_alive": False}, {}, True, False, id="Standby watches"),
+        pytest.param({}, {"agent_alive": False}, True, False, id="Active watches"),
+        pytest.param({"agent_alive": False, "released": {"shop": 1}}, {"agent_alive": False}, True, False, id="fenced"),
+        pytest.param({"agent_alive": False}, {"agent_alive": False}, False, False, id="asynchronous"),
+    ],
+)
+def test_leader_drops_the_standby_while_no_agent_watches_the_acknowledgments(
+    active: dict[str, object], standby: dict[str, object], is_semisynchronous: bool, is_dropped: bool
+) -> None:
+    view = make_view(group_with(replace(SERVING, is_semisynchronous=is_semisynchronous)))
+    view = view.with_node(with_changes(view.nodes["n1"], **active)).with_node(with_changes(view.nodes["n2"], **standby))
+    decision = decide(view, NOW)
+    assert (StandbyDrop("shop", "db", N2) in decision.steps) == is_dropped
+    assert any(event.reason == "InstanceDropped" for event in decision.events) == is_dropped

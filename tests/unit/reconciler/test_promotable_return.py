@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from google.protobuf import text_format
 
-from hasys.reconciler.replicas.ocf_promotable import may_move_to
+from hasys.reconciler.replicas.ocf_promotable import find_unready_nodes, may_move_to
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -54,3 +54,8 @@ def test_group_returns_only_if_the_rules_allow_it(rule: str, other_node: str, ot
     text_format.Merge(rule, group.spec.placement)
     nodes = {name: pb.Node(status=pb.NodeStatus(state="Ready")) for name in ("n1", "n2")}
     assert may_move_to("n1", group, nodes, {"db": group, "web": other}) == expected
+
+
+def test_standby_does_not_rely_on_the_agent_of_a_drained_primary() -> None:
+    nodes = {state: pb.Node(status={"state": state}) for state in ("Ready", "NotReady", "Drained", "Lost")}
+    assert find_unready_nodes(nodes) == {"NotReady", "Drained"}

@@ -57,6 +57,11 @@ def is_standard_agent(agent: str, types: Container[str]) -> bool:
     return provider in ("heartbeat", "pacemaker") and resource_type in types
 
 
+def is_semisynchronous(agent: str) -> bool:
+    """Return whether the agent sets up semisynchronous replication with GTIDs, and syncs each commit."""
+    return is_standard_agent(agent, ("mariadb",))
+
+
 def is_process_agent(agent: str) -> bool:
     return is_standard_agent(agent, PROCESS_AGENTS)
 
