@@ -89,12 +89,19 @@ class FenceReportAvailable:
     """The guard has a new :class:`FenceReport`."""
 
 
+@value_class
+class StopRequested:
+    """A frozen group has lost its connections and cannot continue. The agent should stop it in order now."""
+
+    group: str
+
+
 GuardEvent: TypeAlias = (
-    Permitted | Revoked | LeaseValidityChanged | OverrideStarted | OverrideEnded | FenceReportAvailable
+    Permitted | Revoked | LeaseValidityChanged | OverrideStarted | OverrideEnded | FenceReportAvailable | StopRequested
 )
 EVENT_TYPES: Mapping[str, type[GuardEvent]] = {
     "permitted": Permitted, "revoked": Revoked, "lease": LeaseValidityChanged, "oath": OverrideStarted,
-    "oath-ended": OverrideEnded, "note": FenceReportAvailable,
+    "oath-ended": OverrideEnded, "note": FenceReportAvailable, "stop": StopRequested,
 }  # fmt: skip
 """The event classes by their wire names. The field names of each class are the JSON keys of the event."""
 

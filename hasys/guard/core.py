@@ -424,6 +424,9 @@ class Guard:
         if group not in self.deps.holder.frozen:
             raise Refused(msg("guard_freeze.not_frozen", "group {group} is no longer frozen", group=group))
 
+    def list_thawed_to_stop(self) -> list[str]:
+        return [group for group in self.deps.holder.frozen if self._freezer.is_thawed_to_stop(group)]
+
     def fence_if_frozen(self, group: str, cause: str) -> None:
         if group in self.deps.holder.frozen:
             self.apply(self.deps.holder.revoke_group(group, cause))

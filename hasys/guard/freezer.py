@@ -19,7 +19,7 @@ from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState
 from hasys.guard.undelivered_reports import FenceReport
-from hasys.lease.frozen_groups import FreezeScope
+from hasys.lease.frozen_groups import FreezeScope, FrozenGroup
 from hasys.lease.holder_actions import Effect
 from hasys.linux.cgroup_firewall import Firewall
 from hasys.model import cluster_level
@@ -27,6 +27,8 @@ from hasys.model.coded_messages import msg
 
 LOCK_SEARCH_SECONDS = 10.0
 """The time after which an unfinished search for locks on other servers counts as having found one."""
+AGENT_SECONDS, REQUEST_INTERVAL_SECONDS = 30.0, 0.25
+"""The time in which the next agent must begin a stop that the guard requests, and the interval of that request."""
 
 
 class Freezer:
@@ -77,23 +79,57 @@ class Freezer:
         if group not in holder.frozen:
             return
         frozen, ttl, entries = holder.frozen[group], holder.granted_ttl, self._state.persistent.plans[group].entries
-        fence_at = now + FreezeScope.STALLS.limit(ttl, has_stalled=holder.history.has_stalled(now, ttl))
+        end_at = now + FreezeScope.STALLS.limit(ttl, has_stalled=holder.history.has_stalled(now, ttl))
 
-        def on_result(lock: str) -> None:
+        def on_result(lock: str, *, is_overdue: bool = False) -> None:
             timer.cancel()
-            if lock and fence_at < frozen.fence_at:
-                frozen.fence_at = fence_at
+            if lock and end_at < frozen.fence_at and not frozen.is_stopping:
                 frozen.reason = msg(
                     "guard_freeze.remote_lock",
                     "{reason}; its programs may hold a lock on another server ({output})",
                     reason=frozen.reason,
                     output=lock,
                 )
+                if is_overdue:
+                    frozen.fence_at = end_at
+                else:
+                    self._deps.loop.call_at(end_at, lambda: self._release_locks(group, frozen, cgroups))
 
-        timer = self._deps.loop.call_at(now + LOCK_SEARCH_SECONDS, lambda: on_result(os.strerror(errno.ETIME)))
+        timer = self._deps.loop.call_at(
+            now + LOCK_SEARCH_SECONDS, lambda: on_result(os.strerror(errno.ETIME), is_overdue=True)
+        )
         directories = {entry.resource for entry in entries if isinstance(entry, FuseEntry)}  # They only replicate.
         cgroups = [e.path for e in entries if isinstance(e, CgroupEntry) and e.resource not in directories]
         self._deps.find_remote_lock(cgroups, on_result)
+
+    def _release_locks(self, group: str, frozen: FrozenGroup, cgroups: Collection[str]) -> None:
+        """Reset the group's connections and have it stopped in order. Fence it if a lock may remain."""
+        if not self._is_still_frozen(group, frozen):
+            return
+        # The programs would rely on the locks that they are about to lose, so they must never serve again.
+        self._deps.holder.begin_frozen_stop(group, self._deps.clock())
+        frozen.fence_at = self._deps.clock() + LOCK_SEARCH_SECONDS
+
+        def on_released(remaining_lock: str) -> None:
+            if self._is_still_frozen(group, frozen):
+                frozen.fence_at = self._deps.clock() + (0.0 if remaining_lock else AGENT_SECONDS)
+                if not remaining_lock:
+                    self._request_stop(group, frozen)
+
+        self._deps.release_remote_locks(cgroups, on_released)
+
+    def _request_stop(self, group: str, frozen: FrozenGroup) -> None:
+        """Repeat the request, because the agent that follows the freeze may not be connected yet."""
+        if self._is_still_frozen(group, frozen):
+            self._deps.push({"event": "stop", "group": group})
+            repeat_at = self._deps.clock() + REQUEST_INTERVAL_SECONDS
+            self._deps.loop.call_at(repeat_at, lambda: self._request_stop(group, frozen))
+
+    def _is_still_frozen(self, group: str, frozen: FrozenGroup) -> bool:
+        return self._deps.holder.frozen.get(group) is frozen and not self.is_thawed_to_stop(group)
+
+    def is_thawed_to_stop(self, group: str) -> bool:
+        return group in self._firewalls
 
     def thaw(self, group: str) -> list[Effect]:
         """Let the processes of a group continue."""

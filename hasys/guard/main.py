@@ -13,9 +13,10 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import hasys
@@ -55,6 +56,7 @@ from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import parse_secret
 from hasys.linux import cgroup
+from hasys.linux.cgroup_firewall import reset_connections
 from hasys.linux.netlink import RouteNetlink
 from hasys.linux.procfs import boot_id, has_capability
 from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
@@ -161,6 +163,7 @@ class GuardProcess:
         holder.previous_lease_end = lease_end_file.read(self.clock())
         source = NodePolicySource(config, self.loop, self.route)
         log_writer = worker_thread.WorkerThread("log", self.loop, self._log, lambda error: None)  # A journal can stall.
+        locks = worker_thread.WorkerThread[Callable[[], str], str]("locks", self.loop, lambda search: search(), repr)
         deps = GuardDependencies(
             cluster=config.cluster_id,
             node=config.name,
@@ -197,7 +200,8 @@ class GuardProcess:
             disk_probe=disk_probe.create(config.data_dir, config.run_dir, self.loop),
             read_service_report=lambda: ServiceReport.read(config.run_dir),
             kill_store=self._kill_store,
-            find_remote_lock=worker_thread.WorkerThread("locks", self.loop, self._find_remote_lock, repr).submit,
+            find_remote_lock=lambda cgroups, on_done: locks.submit(partial(self._find_remote_lock, cgroups), on_done),
+            release_remote_locks=lambda cgroups, on_done: locks.submit(partial(self._release_locks, cgroups), on_done),
             reset_machine=emergency_reset.reset_machine if _may_reset(config) else None,
             agent_restart_announced_at=lambda: agent_restart.announced_at(config.run_dir),
             agent_stop_announced_at=lambda: agent_restart.stop_announced_at(config.run_dir),
@@ -214,6 +218,10 @@ class GuardProcess:
         """Ignore connections to members, because a node that reaches one soon learns of a failover."""
         members = [*self.sockets.store_addresses(), *(a for member in self.config.members for a in member.addresses)]
         return find_remote_lock((pid for path in cgroups for pid in cgroup.processes(path)), members)
+
+    def _release_locks(self, cgroups: Collection[str]) -> str:
+        reset_connections(cgroups)
+        return self._find_remote_lock(cgroups)
 
     def _kill_store(self) -> None:
         with suppress(OSError):

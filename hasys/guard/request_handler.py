@@ -184,7 +184,7 @@ class RequestHandler:
             "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
             "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
             "frozen": sorted(guard.deps.holder.frozen),
-            "stopping": [group for group, frozen in guard.deps.holder.frozen.items() if frozen.is_stopping],
+            "stopping": guard.list_thawed_to_stop(),
             "released": [[g, e] for g, e in guard.persistent_state.released_epochs.items()],
             "tokens": dict(guard.persistent_state.tokens),
             **self._overrides_and_reports(),

@@ -50,7 +50,7 @@ class FrozenGroup:
     lock_invalid_at: float
     """The last time at which the lock gave no right."""
     is_stopping: bool = False
-    """Whether its programs were thawed only to stop. No evidence lets them serve again."""
+    """Whether its programs are thawed, or will be, only to stop. No evidence lets them serve again."""
 
     def is_covered_by(self, undisputed: float, now: float) -> bool:
         """Return whether :attr:`hasys.lease.wire.Grant.undisputed` reaches back to the end of the right."""

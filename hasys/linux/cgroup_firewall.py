@@ -12,6 +12,7 @@ import socket
 import struct
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
+from ipaddress import IPv4Address, IPv6Address
 
 from hasys.linux import cgroup
 from hasys.linux.netlink import Netlink, Request, attributes
@@ -27,6 +28,7 @@ _INSTRUCTION = struct.Struct("<BBhi")  # operation, registers, offset, constant
 NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _SOCK_DESTROY, _INET_DIAG_CGROUP_ID = 4, 20, 21, 21
 _DIAG_REQUEST = struct.Struct("=BB2xI48s")  # family, protocol, states, socket ID
 _DIAG_REPLY = struct.Struct("=4x48s16xI")  # socket ID, inode
+_ESTABLISHED_STATE = 1 << 1
 _CLOSING_STATES = 1 << 4 | 1 << 9 | 1 << 11  # FIN_WAIT1, LAST_ACK and CLOSING
 
 
@@ -64,12 +66,30 @@ class Firewall:
 
     def _list_orphans(self, kernel: Netlink) -> list[Request]:
         """Return a request to destroy each connection of the cgroups that has unsent data and no process."""
-        tcp = socket.IPPROTO_TCP
         return [
-            Request(_SOCK_DESTROY, 0, _DIAG_REQUEST.pack(family, tcp, _CLOSING_STATES, socket_id), (errno.ENOENT,))
-            for family, socket_id, inode, cgroup_id in list_sockets(kernel, tcp, _CLOSING_STATES)
+            _build_destroy_request(family, socket_id)
+            for family, socket_id, inode, cgroup_id in list_sockets(kernel, socket.IPPROTO_TCP, _CLOSING_STATES)
             if not inode and cgroup_id in self._cgroup_ids
         ]
+
+
+def reset_connections(paths: Iterable[str]) -> None:
+    """Reset the TCP connections between these cgroups and other machines. Raise ``OSError`` if that fails."""
+    cgroup_ids = read_cgroup_ids(paths)
+    with closing(Netlink(NETLINK_SOCK_DIAG)) as kernel:
+        for family, socket_id, _, cgroup_id in list(list_sockets(kernel, socket.IPPROTO_TCP, _ESTABLISHED_STATE)):
+            if cgroup_id in cgroup_ids and not _is_local(family, socket_id):
+                kernel.change([_build_destroy_request(family, socket_id)])
+
+
+def _is_local(family: int, socket_id: bytes) -> bool:
+    source, destination = socket_id[4:20], socket_id[20:36]
+    ipv4 = IPv4Address(destination[:4]) if family == socket.AF_INET else IPv6Address(destination).ipv4_mapped
+    return source == destination or (ipv4 is not None and ipv4.is_loopback)
+
+
+def _build_destroy_request(family: int, socket_id: bytes) -> Request:
+    return Request(_SOCK_DESTROY, 0, _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 0, socket_id), (errno.ENOENT,))
 
 
 def read_cgroup_ids(paths: Iterable[str]) -> set[bytes]:

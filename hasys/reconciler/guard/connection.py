@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -25,6 +26,7 @@ from hasys.guard.client import (
     Permitted,
     Revoked,
     StaleEpoch,
+    StopRequested,
     parse_fence_reports,
     parse_override_reports,
 )
@@ -79,7 +81,7 @@ class GuardConnection:
         self._overrides: dict[str, OverrideStarted] = {}
         self._tokens: frozenset[str] = frozenset()
         self._frozen: dict[str, float] = {}
-        """The time at which this agent first saw each group frozen."""
+        """The time at which this agent first saw each group frozen, or minus infinity if its freeze must end now."""
         self._stopping: set[str] = set()
         self._serving: dict[str, protocol.ReportServing] = {}
 
@@ -356,6 +358,9 @@ class GuardConnection:
                 self._wake(group)
             case OverrideEnded(group, epoch):
                 self._end_override(group, epoch)
+                self._wake(group)
+            case StopRequested(group) if group in self._frozen:
+                self._frozen[group] = -math.inf
                 self._wake(group)
             case FenceReportAvailable():
                 self._reports_raised += 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -43,6 +44,15 @@ with open(sys.argv[1], "a+") as state:
     os.fsync(state.fileno())
 """
 """Shows the state that it has loaded, and adds a word when it is stopped. The word says whether it had a network."""
+SERVER = """
+import signal, socket
+server = socket.create_server(("", 7000))
+print(flush=True)
+client = server.accept()
+print(flush=True)
+signal.pause()
+"""
+CLIENT = "import signal, socket, sys; connection = socket.create_connection((sys.argv[1], 7000)); signal.pause()"
 
 
 class Site:
@@ -212,6 +222,25 @@ def test_frozen_program_that_hangs_in_its_stop_is_killed_and_reported() -> None:
         site.boot("n1", "n2")
         assert site.wait_for_start("n1") == ["isolated"]
         site.wait_for_event("application.killed_after_signal")
+
+
+@pytest.mark.deep
+def test_group_with_a_connection_to_another_server_saves_its_state() -> None:
+    with start_site() as site:
+        client, first = site.lab.client, site.cluster.machine("n1")
+        with client.spawn(sys.executable, "-ISc", SERVER, output=subprocess.PIPE).stdout as server:
+            server.readline()
+            command = [sys.executable, "-ISc", CLIENT, client.address()]
+            site.cluster.apply(application_manifest(command, name="client", extra={"after": ["web-app"]}))
+            server.readline()
+            site.cluster.wait_redundant("web", WAIT_SECONDS)
+            (first.root / "run/loaded").unlink()
+            for name in ("n1", "n2"):
+                site.cluster.machine(name).drop()
+            until(lambda: has_message(first.tail(), "frozen_stop.done"), WAIT_SECONDS, "the stop", every=1)
+        assert has_message(first.tail(), "guard_freeze.remote_lock", output=client.address())
+        site.lab.heal()
+        assert site.wait_for_start(site.cluster.wait_running("web", timeout=WAIT_SECONDS)) == ["isolated"]
 
 
 @pytest.mark.deep

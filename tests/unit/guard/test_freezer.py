@@ -11,6 +11,7 @@ import pytest
 
 from hasys.guard.address_filter import LeaseExpired
 from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, MountEntry
+from hasys.guard.freezer import AGENT_SECONDS
 from hasys.guard.protocol import Plan
 from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
@@ -155,14 +156,31 @@ def test_group_without_replicated_data_is_frozen_only_briefly_after_a_stall(stal
     ("server", "stall", "expected"),
     [("", 0, ["frozen", "frozen"]), ("192.0.2.9", 0, ["fenced", "fenced"]), ("192.0.2.9", 2, ["frozen", "fenced"])],
 )
-def test_lock_on_another_server_allows_only_the_brief_freeze_after_a_stall(server, stall, expected) -> None:
+def test_lock_that_cannot_be_released_allows_only_the_brief_freeze_after_a_stall(server, stall, expected) -> None:
     harness, states = serving(), []
-    harness.guard.deps.find_remote_lock = lambda cgroups, on_done: on_done(server)
+    deps = harness.guard.deps
+    deps.find_remote_lock = deps.release_remote_locks = lambda cgroups, on_done: on_done(server)
     harness.loop.time += stall
     for seconds in (2, 11):
         pass_time(harness, seconds)
         states.append(state_of(harness))
     assert states == expected
+
+
+@pytest.mark.parametrize("has_agent", [True, False])
+def test_group_with_a_connection_is_stopped_in_order_and_never_serves_again(has_agent: bool) -> None:
+    harness, released = serving(), []
+    harness.guard.deps.find_remote_lock = lambda cgroups, on_done: on_done("192.0.2.9")
+    harness.guard.deps.release_remote_locks = lambda cgroups, on_done: (released.extend(cgroups), on_done(""))
+    pass_time(harness)
+    harness.grant(LONG, web=(1, 7))
+    assert (state_of(harness), released, harness.guard.list_thawed_to_stop()) == ("frozen", [APP.path], [])
+    assert len(harness.events("stop")) > 1
+    if has_agent:
+        harness.guard.thaw_to_stop("web", "/cg/groups/web/stop.scripts")
+    harness.pushed.clear()
+    pass_time(harness, int(AGENT_SECONDS) + 1)
+    assert (APP.path in harness.machine.existing, bool(harness.events("stop"))) == (has_agent, not has_agent)
 
 
 def test_lock_that_is_found_after_the_thaw_stops_nothing() -> None:

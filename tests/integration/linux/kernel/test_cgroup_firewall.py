@@ -146,3 +146,39 @@ def test_closing_discards_the_data_that_tcp_has_queued(end: str, received: bytes
             server.readline()
             machine.run(sys.executable, "-c", SENDER, lab.client.address(), end)
             assert server.readline().decode().strip() == repr(received)
+
+
+LOCK_SERVER = """
+import socket
+server = socket.create_server(("", 7000))
+print(flush=True)
+client = server.accept()[0]
+client.settimeout(60)
+try:
+    client.recv(1)
+except OSError as error:
+    print(type(error).__name__, flush=True)
+"""
+LOCK_HOLDER = """
+import os, socket, sys
+from hasys.guard.remote_locks import find_remote_lock
+from hasys.linux import cgroup, cgroup_firewall
+path = cgroup.mount_point() / "program"
+path.mkdir()
+(path / "cgroup.procs").write_text(str(os.getpid()))
+remote, server = socket.create_connection((sys.argv[1], 7000)), socket.create_server(("", 7001))
+local = [socket.create_connection((address, 7001)) for address in ("127.0.1.1", sys.argv[2])]
+print(find_remote_lock([os.getpid()], []))
+cgroup_firewall.reset_connections([str(path)])
+print(find_remote_lock([os.getpid()], []) or "none", *(connection.send(b"x") for connection in local))
+"""
+
+
+def test_reset_ends_the_connections_to_other_machines_and_no_local_one() -> None:
+    with lab_or_skip() as lab:
+        machine, peer = lab.machine("n1", 1, ("sleep", "600")), lab.client
+        with peer.spawn(sys.executable, "-ISc", LOCK_SERVER, output=subprocess.PIPE).stdout as server:
+            server.readline()
+            output = machine.run(sys.executable, "-c", LOCK_HOLDER, peer.address(), machine.address())
+            assert output.split() == [peer.address(), "none", "1", "1"]
+            assert server.readline().strip() == b"ConnectionResetError"
