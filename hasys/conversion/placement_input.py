@@ -204,8 +204,9 @@ def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:
     # same clock
     lag = {node: status.since.seconds - other.until.seconds for node, other in secondaries if not other.current}
     lagging = frozenset(node for node in remote if lag.get(node, 0) > MAX_LAG_SECONDS)
+    replica, is_writing = status.directory, status.state == "Writing"
     return model.DirectoryReplica(
-        status.directory.life, metadata, status.directory.files, status.state == "Writing", remote, lagging
+        replica.life, metadata, replica.files, is_writing, remote, lagging, replica.shutdown_boot_id
     )
 
 

@@ -225,6 +225,8 @@ class DirectoryReplica:
     """For the primary, the nodes at remote sites whose replicas follow it and can catch up quickly."""
     lagging: frozenset[str] = frozenset()
     """The nodes in ``remote_followers`` that are too far behind to catch up during a graceful stop."""
+    shutdown_boot_id: str = ""
+    """The last boot that the node ended with a shutdown without a majority."""
 
 
 @value_class

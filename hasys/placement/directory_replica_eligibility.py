@@ -7,6 +7,7 @@ bound, since the last primary could continue alone and drop replicas for that lo
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import replace
 from itertools import permutations
@@ -37,6 +38,8 @@ REPORT_GRACE_SECONDS = 10.0
 """The time that a node has to report its replica, for a new group or after the whole cluster has started."""
 REPORT_DELAY_SECONDS = 3.0
 """The time within which a node reports the status of its replica once it has learned of a leader."""
+FINAL_WRITES_SECONDS = 90.0
+"""How much later than the majority a former Active may boot after a shutdown of all nodes, and still be used."""
 
 
 def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
@@ -166,6 +169,13 @@ def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
         return msg("placement.directory_replica_unreported", "its directory replica has not been reported yet")
     if not incarnation:
         return msg("placement.directory_replica_unusable", "its directory replica is unusable")
+    if incarnation != record.members[node] and view.now < _final_writes_deadline(group, view):
+        return msg(
+            "placement.final_writes_awaited",
+            "waiting up to {seconds:g} s for {node}, whose programs may have saved their state at the shutdown",
+            seconds=FINAL_WRITES_SECONDS,
+            node=record.writer,
+        )
     if incarnation != record.members[node]:
         return msg(
             "placement.directory_replica_unsynced",
@@ -410,6 +420,23 @@ def _report_deadline(node: Node, view: ClusterView) -> float:
     return max(node_timeout_start_time(node, view), view.leader_since) + view.timing.failover_bound
 
 
+def _may_primary_have_final_writes(group: Group, view: ClusterView) -> bool:
+    """Return whether the primary has not reported since a member of the set was shut down without a majority."""
+    record, incarnations = group.record.directories, current_incarnations(group, view)
+    if record.writer in incarnations or record.writer not in view.nodes or group.assignment.stopped:
+        return False
+    boots = ((record.members.get(node, ""), group.directory_replicas[node].shutdown_boot_id) for node in incarnations)
+    return any(boot_id and _is_same_boot(incarnation, boot_id) for incarnation, boot_id in boots)
+
+
+def _final_writes_deadline(group: Group, view: ClusterView) -> float:
+    """Return the time until which a rebooted replica waits for the state that the primary may have saved alone."""
+    primary = view.nodes.get(group.record.directories.writer)
+    if primary is None or primary.record.fence_confirmed or not _may_primary_have_final_writes(group, view):
+        return -math.inf
+    return view.leader_since + FINAL_WRITES_SECONDS + (REPORT_GRACE_SECONDS if has_recent_contact(primary, view) else 0)
+
+
 def is_choice_pending(node: str, incarnation: str, group: Group, view: ClusterView) -> bool:
     """Return whether this node's rebooted replica cannot start yet, but the leader may be about to permit it."""
     record = group.record.directories
@@ -419,7 +446,8 @@ def is_choice_pending(node: str, incarnation: str, group: Group, view: ClusterVi
         return node == record.writer and _should_use_final_writes(group, view)
     # The margin lets the decision that is due at the deadline reach the store.
     members = (view.nodes[name] for name in record.members if name in view.nodes)
-    return any(view.now < _report_deadline(member, view) + REPORT_DELAY_SECONDS for member in members)
+    deadlines = _final_writes_deadline(group, view), *(_report_deadline(member, view) for member in members)
+    return view.now < max(deadlines) + REPORT_DELAY_SECONDS
 
 
 def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> None:
@@ -439,7 +467,7 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
         node for node in record.members if incarnations.get(node) and node in allowed and not _is_blank(node, group)
     ]
     unreported = [view.nodes[node] for node in record.members if node not in incarnations and node in view.nodes]
-    if not usable:
+    if not usable or not builder.check_deadline_or_schedule(_final_writes_deadline(group, view)):
         return
     for node in unreported:
         if not builder.check_deadline_or_schedule(_report_deadline(node, view)):
@@ -461,6 +489,15 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
             "no contact with {names}, and the local directory replica may have lost unsynced writes",
             names=names,
         )
+        if _may_primary_have_final_writes(group, view):
+            cause = msg(
+                "placement.final_writes_given_up",
+                "no contact with {node}, whose programs may have saved their state at the shutdown; when it returns, "
+                "'hasys data quarantine list' there shows that state, and 'hasys data restore {group} --quarantine "
+                "ID' puts it back",
+                node=record.writer,
+                group=group.name,
+            )
         builder.add_group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
 
 

@@ -3710,12 +3710,15 @@ class DirectoryCopy(_message.Message):
     OTHERS_FIELD_NUMBER: _builtins.int
     OWNERS_FIELD_NUMBER: _builtins.int
     LISTED_FIELD_NUMBER: _builtins.int
+    SHUTDOWN_BOOT_ID_FIELD_NUMBER: _builtins.int
     life: _builtins.str
     """The incarnation of the replica. Empty if the replica is unusable."""
     files: _builtins.bool
     """There is no replica yet, but the directories contain files."""
     listed: _builtins.int
     """The number of places where a replica that is not in sync may differ, as the primary knows it."""
+    shutdown_boot_id: _builtins.str
+    """The last boot that the node ended with a shutdown without a majority. An incarnation begins with such an ID."""
     @_builtins.property
     def notes(self) -> Global___CopyNotes:
         """The replica metadata. Absent if there is no replica yet."""
@@ -3737,10 +3740,11 @@ class DirectoryCopy(_message.Message):
         others: _abc.Mapping[_builtins.str, Global___OtherCopy] | None = ...,
         owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         listed: _builtins.int = ...,
+        shutdown_boot_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["notes", b"notes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

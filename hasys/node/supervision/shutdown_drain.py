@@ -16,10 +16,11 @@ from hasys.config import NodeCommand, NodeConfig
 from hasys.config.arbiter import NFS, SMB
 from hasys.guard import arbiter_worker
 from hasys.guard import client as guard
+from hasys.linux.procfs import boot_id
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
-from hasys.util import commands, systemd
+from hasys.util import commands, shutdown_record, systemd
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
@@ -54,6 +55,8 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
     except HasysError as error:
         on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
         asyncio.run(_stop_remaining_groups(config, on_progress))
+        if isinstance(error, Unavailable | Unknown):
+            shutdown_record.write(config.data_dir, boot_id())
         with suppress(HasysError):
             asyncio.run(_demote_if_fenced(config, on_progress))
     if config.common_stop is not None:

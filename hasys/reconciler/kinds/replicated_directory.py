@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
+from anyio import to_thread
+
 from hasys.api.schema.node_steps import group_steps
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
@@ -14,6 +16,7 @@ from hasys.reconciler.replicas.interfaces import (
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES
 from hasys.reconciler.restores.service import RestoreService
 from hasys.resources.replicated_directory.kind_registration import GET_RESTORE_GATE, GET_WORKER
+from hasys.util import shutdown_record
 
 
 async def wire(agent: Components) -> None:
@@ -30,6 +33,7 @@ async def wire(agent: Components) -> None:
         config.me.lease_port,
         max(MIN_PEER_TIMEOUT_SECONDS, config.initial_cluster_timing().failover_bound),
         get_policy=lambda: agent.policy.mode.policy,
+        shutdown_boot_id=await to_thread.run_sync(shutdown_record.read, config.data_dir),
     )
     context = DirectoryContext(
         local,

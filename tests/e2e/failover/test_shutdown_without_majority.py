@@ -146,6 +146,22 @@ def test_ups_shutdown_behind_a_dark_switch_keeps_the_state(topology: str, write_
 
 
 @pytest.mark.deep
+def test_standby_that_boots_first_with_the_witness_waits_for_the_saved_state() -> None:
+    with start_site("witness") as site:
+        site.cut_off(*site.cluster.members)
+        site.shut_down(*site.cluster.members)
+        site.boot("n2", "w")
+        site.cluster.wait(
+            lambda status: has_message(json.dumps(status), "placement.final_writes_awaited"), WAIT_SECONDS, "the wait"
+        )
+        site.cluster.wait(
+            lambda status: any(node["state"] == "Lost" for node in status["nodes"]), WAIT_SECONDS, "n1 to be lost"
+        )
+        site.boot("n1")
+        assert site.wait_for_start("n1") == ["isolated"]
+
+
+@pytest.mark.deep
 def test_last_server_stops_its_program_and_starts_it_again() -> None:
     with start_site() as site:
         site.lab.power_off("n2")

@@ -26,6 +26,7 @@ from hasys.placement import directory_replica_eligibility, what_if
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import english, has_message
+from tests.support.placement.builders import with_changes
 from tests.support.placement.decisions import DecisionSummary, decide
 from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, NOW, decide_for, make_group, make_view
 
@@ -363,3 +364,23 @@ def test_replica_with_the_saved_state_is_preferred_to_one_that_has_not_rebooted(
 def test_saved_state_removes_no_other_replica_from_the_set_otherwise(difference, unreachable: str) -> None:
     group = after_frozen_stop(**difference)
     assert "n2" in decide_for(group, unreachable=unreachable).groups.get("shop", group.record).directories.members
+
+
+@pytest.mark.parametrize(
+    ("shutdown_boot_id", "is_off", "waits"),
+    [("old", False, True), ("old", True, False), ("older", False, False), ("", False, False)],
+    ids=["shutdown", "confirmed off", "earlier shutdown", "power cut"],
+)
+def test_standby_that_was_shut_down_waits_for_the_saved_state(shutdown_boot_id: str, is_off: bool, waits: bool) -> None:
+    stored = replace(IN_SYNC_SET, members={"n1": "other.1", "n2": "old.2"})
+    report = DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=stored), shutdown_boot_id=shutdown_boot_id)
+    group = make_group(stored, reports={"n2": report})
+    view = make_view(group, unreachable="n1")
+    view = view.with_node(with_changes(view.nodes["n1"], fence_confirmed=is_off))
+    early = replace(view, leader_since=NOW - directory_replica_eligibility.FINAL_WRITES_SECONDS + 1)
+    record = decide(early, NOW).groups["shop"]
+    assert record.directories.permitted == ("" if waits else "n2")
+    assert has_message(record.reason, "placement.final_writes_awaited", node="n1") == waits
+
+    (cause,) = (event.cause for event in decide(view, NOW).events if event.reason == "CommitsGivenUp")
+    assert has_message(cause, "placement.final_writes_given_up", node="n1") == (shutdown_boot_id == "old")

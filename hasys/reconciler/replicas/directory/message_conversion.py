@@ -69,6 +69,8 @@ class LocalNode:
     loss_timeout: float
     get_policy: Callable[[], str] = str
     """Returns the present policy of a two-node cluster without a witness, or "" in any other cluster."""
+    shutdown_boot_id: str = ""
+    """See :mod:`hasys.util.shutdown_record`."""
 
     @property
     def is_two_node(self) -> bool:

@@ -923,6 +923,7 @@ class WorkerSupervisor:
         status = message_conversion.to_replica_status(
             self.state, self.error, self._has_files, self._owners, time.time(), self._context.cache.level
         )
+        status.directory.shutdown_boot_id = self._context.local.shutdown_boot_id
         reported_at, last_status = self._last_report
         now = anyio.current_time()
         if last_status is not None and (

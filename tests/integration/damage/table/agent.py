@@ -32,7 +32,7 @@ from hasys.resources.postgresql.restore.staging_area import (
 from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.restore.records import Copy, read_record, write_record
-from hasys.util import damage_notices, records
+from hasys.util import damage_notices, records, shutdown_record
 from hasys.util.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.v1 import api_pb2
 from tests.integration.damage.places import postgres_cluster
@@ -132,6 +132,12 @@ def _write_term_note(root: Path, term: int) -> None:
 
 _TERM_NOTE_WRITERS = ("resources/ocf_promotable/term_note.py:write",)
 FILES = [
+    *record_files(
+        "data/last-shutdown",
+        ("util/shutdown_record.py:write",),
+        lambda root, boot: shutdown_record.write(root / "data", f"boot {boot}"),
+        lambda root: shutdown_record.read(root / "data"),
+    ),
     StoredFile(
         "data/promotable/1.term", _TERM_NOTE_WRITERS, _prepare_term_note, dict.fromkeys(Damage, Outcome.REPAIRED)
     ),
