@@ -73,15 +73,28 @@ def let_n2_replace_n1(pair: GatewayServices) -> tuple[list[set[int]], str]:
     return acknowledged, files
 
 
-def put_back(pair: GatewayServices, group: str, entries: Sequence[str]) -> list[str]:
+def put_back(pair: GatewayServices, group: str, entries: Sequence[str], node: str = "n2") -> list[str]:
     """Confirm the restore at its prompt, and return the arguments of the command that leads back."""
     options = [word for entry in entries for word in ("--quarantine", entry)]
-    output = check(pair, "n2", "data", "restore", group, *options, feed="y\n")
+    output = check(pair, node, "data", "restore", group, *options, feed="y\n")
     assert has_message(output, "cli_put_back.part", time=_DATE), output
     assert has_message(output, "cli_put_back.present", time=_DATE), output
     way_back = _WAY_BACK.search(output)
     assert way_back, output
     return shlex.split(way_back[1])
+
+
+def kill_after_the_stop(pair: GatewayServices, group: str, entry: str) -> None:
+    """Begin to put an entry back, and kill the command once the group has left n2."""
+    client, command = pair.lab.client, pair.cluster.command("data", "restore", group, "--quarantine", entry, "--yes")
+    address = next(service.address for service in pair.services if service.group == group)
+    with client.spawn(*command) as process:
+        try:
+            until(lambda: address not in pair.cluster.machine("n2").run("ip", "address"), WAIT_SECONDS, "the stop")
+            assert process.poll() is None
+        finally:
+            client.kill_all("--quarantine")
+            process.kill()
 
 
 @pytest.mark.parametrize("returns", [False, pytest.param(True, marks=pytest.mark.deep)])
@@ -146,3 +159,60 @@ def test_files_and_database_of_one_group_return_only_together() -> None:
         assert (list_files(pair, "n2"), of_n1 - database.stored("n2")) == (files_of_n1, set())
         check(pair, "n1", *way_back, "--yes")
         assert (list_files(pair, "n1"), of_n2 - database.stored("n1")) == (files_of_n2, set())
+
+
+@pytest.mark.deep
+def test_data_returns_while_the_other_server_is_off_and_stays_when_that_boots() -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DirectoryService, DatabaseService])
+        files, database = pair.services
+        (in_files, in_database), files_of_n1 = let_n2_replace_n1(pair)
+        lab.power_off("n2")
+        pair.wait_for_answers()
+        put_back(pair, "shop", find_entries(pair, "n1", "/whole-"), "n1")
+        assert (list_files(pair, "n1"), in_files - files.stored("n1")) == (files_of_n1, set())
+
+        (entry,) = find_entries(pair, "n1", ".quarantine/")
+        refusal = run(pair, "n1", "data", "restore", "db", "--quarantine", entry, "--yes").err
+        assert has_message(refusal, "local_operation.needs_majority"), refusal
+        check(pair, "n1", "recover", "--yes", *config(pair, "n1"))
+        put_back(pair, "db", [entry], "n1")
+        assert in_database <= database.stored("n1")
+
+        for service in pair.services:
+            service.forget_requests()
+        pair.wait_for_answers()
+        lab.power_on("n2")
+        assert pair.settle() == ("n1", "n2")
+        pair.move_to("n2")
+        assert list_files(pair, "n2") == files_of_n1
+        for service, kept in zip(pair.services, (in_files, in_database), strict=True):
+            assert (kept - service.stored("n2"), service.missing("n2")) == (set(), set())
+
+
+@pytest.mark.deep
+def test_service_returns_with_whole_data_after_the_command_was_killed() -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DirectoryService, DatabaseService])
+        of_n1, files_of_n1 = let_n2_replace_n1(pair)
+        of_n2, files_of_n2 = [service.stored("n2") for service in pair.services], list_files(pair, "n2")
+        entries = {"shop": find_entries(pair, "n1", "/whole-"), "db": find_entries(pair, "n1", ".quarantine/")}
+        for group, (entry,) in entries.items():
+            kill_after_the_stop(pair, group, entry)
+        pair.wait_for_answers()
+
+        for service in pair.services:
+            service.forget_requests()
+        active, standby = pair.settle()
+        assert list_files(pair, active) in (files_of_n1, files_of_n2)
+        served = [service.stored(active) for service in pair.services]
+        for numbers, first, second in zip(served, of_n1, of_n2, strict=True):
+            assert first <= numbers or second <= numbers
+        pair.move_to(standby)  # The abandoned request must not take effect at a later start.
+        assert all(numbers <= service.stored(standby) for numbers, service in zip(served, pair.services, strict=True))
+
+        for group, names in entries.items():
+            put_back(pair, group, names)
+        assert list_files(pair, "n1") == files_of_n1
+        assert all(numbers <= service.stored("n1") for numbers, service in zip(of_n1, pair.services, strict=True))
+        assert pair.settle() == ("n1", "n2")
