@@ -13,7 +13,7 @@ from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.guard.state_file import StateFile, StateFileCorrupt
+from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
@@ -40,6 +40,7 @@ from hasys.node.doctor.network_configuration import (
     check_saved_virtual_ips,
 )
 from hasys.node.doctor.ocf import check_ocf_resources
+from hasys.node.doctor.orderly_stop import check_orderly_stop
 from hasys.node.doctor.policy_change import check_policy_change
 from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
@@ -219,10 +220,10 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
 def _run_file_checks(config: NodeConfig) -> Iterable[Finding]:
     """Yield the findings about the groups' files, unless a frozen group would block every access to them."""
     try:
-        frozen = StateFile(config.run_dir).load().frozen
+        state = StateFile(config.run_dir).load()
     except StateFileCorrupt:  # Only root can read the file.
-        frozen = frozenset()
-    if frozen:
+        state = PersistentState()
+    if frozen := state.frozen:
         yield Finding(
             WARN,
             msg("cli_doctor.group_files", "files of the groups"),
@@ -238,6 +239,7 @@ def _run_file_checks(config: NodeConfig) -> Iterable[Finding]:
     yield from check_apparmor(config)
     yield from check_application_settings(config)
     yield from check_batch_space(config)
+    yield from check_orderly_stop(config, state)
 
 
 def _check_disk(config: NodeConfig) -> Iterable[Finding]:

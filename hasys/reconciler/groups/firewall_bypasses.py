@@ -5,15 +5,17 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
+from hasys.config import NodeConfig
 from hasys.linux import cgroup
 from hasys.linux.cgroup_firewall import NETLINK_SOCK_DIAG, list_sockets, read_cgroup_ids
 from hasys.linux.netlink import Netlink
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
+from hasys.v1 import objects_pb2 as pb
 
 _SHARED_FILE_SYSTEMS = (
     *mount_table.NETWORK_FILE_SYSTEMS,
@@ -56,6 +58,12 @@ def find_bypass(cgroups: Collection[str], unused_mounts: Collection[str] = ()) -
                         path=target,
                     )
     return ""
+
+
+def list_own_locations(config: NodeConfig, groups: Iterable[pb.Group]) -> Collection[str]:
+    """Return the paths that belong to hasys. No program writes to a share that is mounted at one of them."""
+    repositories = (group.spec.backup.repository for group in groups)
+    return {path.rstrip("/") for path in (*repositories, config.arbiter.path if config.arbiter else "")}
 
 
 def _describe_bypassing_file(descriptor: Path, foreign_sockets: Collection[str]) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 import anyio
 
@@ -11,6 +11,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
 from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.reconciler.groups.firewall_bypasses import list_own_locations
 from hasys.reconciler.groups.frozen_stop import FrozenStop
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
@@ -60,7 +61,8 @@ class LocalShutdown:
             delay = STOP_FROZEN_AFTER_SECONDS - guard.get_frozen_seconds(group)
             if delay > 0 and not (self.has_begun or guard.is_thawed_to_stop(group)):
                 return delay
-            stop = self._frozen_stops[group] = FrozenStop(plan, self._context, self._list_own_locations())
+            own_locations = list_own_locations(self.config, self._context.cache.groups.values())
+            stop = self._frozen_stops[group] = FrozenStop(plan, self._context, own_locations)
         return await stop.advance()
 
     def begin_or_poll(self) -> pb.OperationStatus:
@@ -94,12 +96,6 @@ class LocalShutdown:
         names = join_texts("; ", stopping) or ", ".join(pending)
         set_prose(status, message=names and msg("local_shutdown.stopping", "stopping {names}", names=names))
         return status
-
-    def _list_own_locations(self) -> Collection[str]:
-        """Return the paths that belong to hasys. No program writes to a share that is mounted at one of them."""
-        arbiter = self.config.arbiter
-        repositories = [group.spec.backup.repository for group in self._context.cache.groups.values()]
-        return {path.rstrip("/") for path in (*repositories, arbiter.path if arbiter else "")}
 
     def _has_ended(self, name: str) -> bool:
         if (stop := self._frozen_stops.get(name)) is not None:
