@@ -370,11 +370,14 @@ async def execute_install(
     if plan.volume is not None:
         await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
     earlier = await find_interrupted(cluster, group)
-    variables = {**plan.values, "group": group}
+    variables, first = {**plan.values, "group": group}, plan.nodes[0]
     undo = await rollback.plan_undo(cluster, plan.definition, variables, plan.nodes, plan.steps, manifests.objects)
     if earlier_undo := rollback.Undo.load(earlier):
         undo = undo.including(earlier_undo)
     is_on_volume = plan.volume is not None and earlier is not None and earlier_undo is None
+    if plan.volume and is_on_volume and await rollback.is_service_running(cluster, plan.definition, variables, first):
+        await module_volume_setup.check_unused(cluster, plan.volume)
+        is_on_volume = False
     unprotect, repeat = f"hasys unprotect {group}", _format_command_line(plan, group)
     remedy, saved = (repeat, "") if is_on_volume else (unprotect, undo.dump())
     steps = {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps}

@@ -105,6 +105,16 @@ async def plan_undo(
     return Undo(handback, commands, tuple(steps), any(ref_of(obj).kind in _MANAGED_DATA_KINDS for obj in objects))
 
 
+async def is_service_running(cluster: Client, definition: Module, values: Mapping[str, str], node: str) -> bool:
+    """Return whether a unit that the installation stops is running on a node."""
+    steps = (step for step in definition.prepare if is_condition_met(step.when, values))
+    for test in (test for step in steps for test, _, is_start in undo_rules(step) if is_start):
+        command = shlex.split(templates.render_command(definition, test, values))
+        if not (await run_on_node(cluster, node, command)).exit_code:
+            return True
+    return False
+
+
 async def is_service_starting(cluster: Client, group: str) -> bool:
     """Return whether hasys has got as far as the service itself, which may need a long time to recover its data."""
     for kind in SERVICE_KINDS:

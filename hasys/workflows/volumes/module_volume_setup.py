@@ -150,6 +150,22 @@ async def is_unused(cluster: Client, volume: PendingVolume) -> bool:
     return False
 
 
+async def check_unused(cluster: Client, volume: PendingVolume) -> None:
+    """Refuse to replace the data of a service that was started by hand with the final copy of an earlier attempt."""
+    if not await is_unused(cluster, volume):
+        raise Refused(
+            msg(
+                "volume_workflow.copy_outdated",
+                "the service has been started on {node} since its data was copied to {device}; to copy the present "
+                "data, run 'hasys data volume remove {volume} --erase {volume}' and repeat this command; to continue "
+                "without the later writes, stop the service first",
+                node=volume.nodes[0],
+                device=volume.plan.device,
+                volume=volume.plan.name,
+            )
+        )
+
+
 async def commit_data(
     cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress, *, is_staged: bool
 ) -> None:

@@ -305,6 +305,24 @@ def test_service_never_resumes_in_its_directory_beside_a_final_copy(
     assert not servers.units["n1"]
 
 
+def test_final_copy_does_not_replace_what_a_service_that_was_started_by_hand_has_written(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    install = VolumeInstall(servers, monkeypatch, tmp_path, LARGE_DATA)
+    with pytest.raises(Refused):
+        install.run(failing="unmount")
+    monkeypatch.setattr(modules, "find_interrupted", AsyncMock(return_value=pb.UnfinishedCommand(interrupted=True)))
+    servers.units["n1"].add("active")
+    (install.source / "rows").write_text("written meanwhile")
+    with pytest.raises(Refused, match=pattern("volume_workflow.copy_outdated", node="n1")):
+        install.run()
+    assert (servers.units["n1"], GROUP in servers.objects) == ({"active"}, False)
+
+    (install.volume / "rows").unlink()  # The volume is erased, as the refusal advises.
+    install.run()
+    assert (install.volume / "rows").read_text() == "written meanwhile"
+
+
 def fail_after_apply(
     monkeypatch: pytest.MonkeyPatch, servers: Servers, error: BaseException, state: str = "Failed", **in_sync: Any
 ) -> None:
