@@ -419,6 +419,11 @@ _REASONS = (
         advice="Run `hasys recover` on either server. It shows the time of each side's data, and how to choose one.",
     ),
     EventReason(
+        "CommandInterrupted", W, "'{command}' on {host} did not finish; run 'hasys status' to see how to continue",
+        meaning="A command with several steps was killed, or its machine was lost. It may have left a service stopped.",
+        advice="Run the command that `hasys status` shows. If the service is down, `hasys recover` does that for you.",
+    ),
+    EventReason(
         "PeerReplaced", N, "{node} is replaced by a new machine at {address}; its previous keys are revoked",
         meaning="An operator ran `hasys node replace` on the surviving node of a two-node cluster.",
     ),

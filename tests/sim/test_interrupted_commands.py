@@ -367,6 +367,22 @@ def test_sigterm_acts_like_ctrl_c(name: str) -> None:
         assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
 
 
+@pytest.mark.parametrize("fault", ["SIGKILL", "power loss"])
+def test_installation_that_dies_after_the_final_copy_raises_one_event_and_can_be_repeated(fault: str) -> None:
+    scenario = SCENARIOS["module install: volume"]
+    with prepared(scenario) as cluster:
+        steps = cluster.run(*shlex.split(scenario.command)).steps
+    commit = next(number for number, request in enumerate(steps, 1) if "commit" in str(request))
+    with prepared(scenario) as cluster:
+        interrupt(cluster, scenario.command, fault, commit)
+        cluster.sleep(3 * SILENCE_SECONDS)
+        assert not is_served(cluster)
+        assert [obj.event.reason for obj in cluster.machine.list("Event")].count("CommandInterrupted") == 1
+        cluster.must_run(*shlex.split(scenario.command))
+        cluster.sleep(3)
+        assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
+
+
 def test_second_interrupted_installation_is_undone_to_the_state_before_the_first() -> None:
     with prepared(scenario := SCENARIOS["module install"]) as cluster:
         for _ in range(2):

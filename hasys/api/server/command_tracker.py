@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller
@@ -24,6 +24,8 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.command_limits import MAX_RECORDS_BYTES
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
+from hasys.model.former_names import respell_command_line
+from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -89,13 +91,21 @@ class CommandTracker:
             # A new leader gives each client the full time to find it.
             self._heard_at = {name: self._heard_at.get(name, time) for name in records}
             silent = [record for name, record in records.items() if time - self._heard_at[name] >= SILENCE_SECONDS]
+            events = []
             for record in silent:
-                record.interrupted = True
+                was_running, record.interrupted = is_claimed(record), True
                 if has_expired(record, self._machine.list("Group")):
                     del records[record.name]
+                elif was_running:
+                    events.append(self._build_interruption_event(record))
             if silent:
                 with suppress(HasysError):  # The next check tries again.
-                    await self._store(records, CallContext(Caller(NODE, self._writer.name), None))
+                    await self._store(records, CallContext(Caller(NODE, self._writer.name), None), events=events)
+
+    def _build_interruption_event(self, record: pb.UnfinishedCommand) -> pb.Event:
+        """Return an event about the cluster, because the group of an installation may not exist yet."""
+        name, command = (self._machine.cluster() or pb.Cluster()).metadata.name, respell_command_line(record.command)
+        return cluster_event("CommandInterrupted", name=name, command=command, host=record.host)
 
     def _load(self) -> dict[str, pb.UnfinishedCommand]:
         """Return copies of the stored records, by name."""
@@ -103,11 +113,17 @@ class CommandTracker:
         records = () if cluster is None else wrap(cluster).cluster.status.unfinished_commands
         return {record.name: record for record in records}
 
-    async def _store(self, records: dict[str, pb.UnfinishedCommand], call: CallContext, part: int = 0) -> None:
+    async def _store(
+        self,
+        records: dict[str, pb.UnfinishedCommand],
+        call: CallContext,
+        part: int = 0,
+        events: Sequence[pb.Event] = (),
+    ) -> None:
         cluster = self._machine.cluster()
         if cluster is not None and records != self._load():
             updated = wrap(cluster)
             del updated.cluster.status.unfinished_commands[:]
             updated.cluster.status.unfinished_commands.extend(records[name] for name in sorted(records))
             mutation = store_pb2.Mutation(put_status=updated, expect_version=cluster.metadata.resource_version)
-            await self._writer.write(call, [mutation], part=part)
+            await self._writer.write(call, [mutation, *(store_pb2.Mutation(record=each) for each in events)], part=part)
