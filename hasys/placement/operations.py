@@ -367,6 +367,9 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
     stopped = replace(
         assignment.move_to("", op.cause, operation=op.name, revoke=is_lost or not assignment.node), stopped=True
     )
+    # A survivor that has yielded has used higher epochs. A restore is valid only in the one that follows the stop.
+    released = (node.seen.released.get(op.group, 0) for node in builder.nodes.values())
+    stopped = replace(stopped, epoch=max((stopped.epoch, *released)))
     builder.set_group_record(op.group, replace(group.record, assignment=stopped, starts_at=op.until))
     if assignment.node:
         builder.add_group_event(op.group, "GroupUnassigned", actor=op.actor, node=assignment.node, cause=op.cause)

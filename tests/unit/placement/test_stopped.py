@@ -35,6 +35,15 @@ def test_stop_records_actor_and_reason_in_assignment_and_event() -> None:
     assert ("GroupUnassigned", "kim") in [(e.reason, e.actor) for e in decision.events]
 
 
+def test_stop_passes_the_epochs_of_a_survivor_that_has_yielded() -> None:
+    nodes = {name: make_node(name, NOW) for name in ("n1", "n2")}
+    nodes["n2"] = replace(nodes["n2"], seen=replace(nodes["n2"].seen, released={"web": 1003}))
+    stop = Operation("op", OperationType.STOP, "web", actor="kim", since=NOW)
+    view = ClusterView(PROFILES["default"], 0.0, 0.0, NOW, nodes=nodes, groups={"web": WEB}, operations=(stop,))
+    assignment = decide(view, NOW).groups["web"].assignment
+    assert (assignment.epoch, assignment.previous_node, assignment.previous_epoch) == (1003, "n1", 3)
+
+
 def test_stop_is_refused_with_holder_name_when_disk_is_in_use() -> None:
     decision = decide_operation(OperationType.STOP, with_changes(WEB, resources=(DISK,)))
     assert decision.groups == {}
