@@ -9,6 +9,7 @@ from enum import StrEnum
 
 from hasys.api.schema.competing_survivors import describe_data_time
 from hasys.model.coded_messages import concat, msg
+from hasys.model.data_restore import describe_time
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -216,6 +217,18 @@ def inconsistent(group: str, node: str) -> Risk:
         node=node,
     )
     return Risk(RiskKind.INCONSISTENT, group, node, text)
+
+
+def with_killed_programs(risk: Risk, started_at: int) -> Risk:
+    """Add to the warning about a frozen group that its memory is lost too."""
+    text = msg(
+        "recover.frozen_programs",
+        "Its frozen programs will be killed, and lose what they have not saved since {time}; to let them save it, "
+        "restart hasys on {node} first.",
+        time=describe_time(started_at),
+        node=risk.node,
+    )
+    return replace(risk, text=concat(risk.text, " ", text))
 
 
 def with_data_times(risks: Iterable[Risk], node: str, times: Mapping[str, int]) -> tuple[Risk, ...]:

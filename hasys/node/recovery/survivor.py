@@ -8,13 +8,15 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import Member, NodeConfig
 from hasys.guard.client import GuardUnavailable, connect
 from hasys.model import cluster_level, key_generation
@@ -48,6 +50,8 @@ class ContinuationPlan:
     groups: Mapping[str, Prospect]
     informants: tuple[str, ...] = ()
     """The responding witnesses that have followed another survivor since, so that the data here is outdated."""
+    frozen: Mapping[str, int] = field(default_factory=dict)
+    """The groups whose frozen programs will be killed, each with the Unix time since which it has run."""
 
 
 def plan_continuation(config: NodeConfig) -> ContinuationPlan:
@@ -56,7 +60,15 @@ def plan_continuation(config: NodeConfig) -> ContinuationPlan:
     with _open_log(config) as directory:
         survivor, _, informants = _inspect(config, directory)
     absent = tuple(sorted(survivor.absent))
-    return ContinuationPlan(config, absent, survivor.may_lack_changes, survivor.list_prospects(), informants)
+    prospects, frozen = survivor.list_prospects(), _list_frozen_groups(config)
+    return ContinuationPlan(config, absent, survivor.may_lack_changes, prospects, informants, frozen)
+
+
+def _list_frozen_groups(config: NodeConfig) -> dict[str, int]:
+    since = group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING)
+    booted_at = now().seconds - time.monotonic()
+    frozen = (entry["group"] for entry in _query_guard(config)["groups"] if entry.get("frozen"))
+    return {group: int(booted_at + since.get(group, 0)) for group in frozen}
 
 
 def continue_alone(plan: ContinuationPlan, timeout: float = 60.0) -> None:

@@ -35,6 +35,8 @@ from hasys.node.recovery.plan import (
     unknown_loss,
 )
 from hasys.node.recovery.procedure import Recovery
+from hasys.node.recovery.survivor import ContinuationPlan
+from hasys.store.survivor import Prospect
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern
@@ -369,6 +371,14 @@ def test_warning_about_a_loss_has_the_time_of_the_data(loss: Any, times: dict[st
     *_, risk = diagnosis.diagnose(replace(alone(loss=loss), data_times=times), Request()).risks
     assert has_message(risk.text, code, node="n2")
     assert (describe_time(86400) in risk.text) == bool(times)
+
+
+def test_warning_about_a_frozen_group_has_the_time_since_which_its_memory_is_lost() -> None:
+    config: Any = SimpleNamespace(name="n2")
+    plan = ContinuationPlan(config, (), False, dict.fromkeys(("db", "web"), Prospect.UNCERTAIN), frozen={"web": 60})
+    running, frozen = observation.describe_continuation(plan, {}).risks
+    assert not has_message(running.text, "recover.frozen_programs")
+    assert has_message(frozen.text, "recover.frozen_programs", node="n2", time=describe_time(60))
 
 
 def test_choice_between_two_servers_has_the_time_of_each() -> None:

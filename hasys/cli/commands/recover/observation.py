@@ -42,6 +42,7 @@ from hasys.node.recovery.plan import (
     inconsistent,
     nodes_off,
     unknown_loss,
+    with_killed_programs,
 )
 from hasys.node.recovery.quorum_override import merge_local_guard_status
 from hasys.node.supervision.process_specs import member_roles
@@ -337,6 +338,8 @@ def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, 
             risks.append(unknown_loss(name, node))
         elif prospect in (Prospect.OUTDATED, Prospect.UNUSABLE):
             risks.append(data_loss(name, node, cause))
+        if name in plan.frozen and risks and risks[-1].group == name:
+            risks[-1] = with_killed_programs(risks[-1], plan.frozen[name])
         if prospect is Prospect.UNUSABLE:
             risks.append(inconsistent(name, node))
     risks += nodes_off(plan.absent)  # The log can name a member that the agent has not heard of.

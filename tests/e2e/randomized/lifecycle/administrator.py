@@ -41,6 +41,7 @@ DATE_TOLERANCE_SECONDS = 5.0
 _DARK_SECONDS, _ALONE_SECONDS, _CHOICE_SECONDS = 5.0, 10.0, 30.0
 _MAX_COMMANDS_IN_A_ROW = 3
 _FLAGS = re.compile(pattern("recover.not_confirmed", flags=re.compile(r"(--yes(?: --accept-loss)?)")))
+_UNSAVED = re.compile(pattern("recover.frozen_programs"))
 _QUESTION = "[y/N]"
 
 STEPS = {
@@ -222,8 +223,9 @@ class Administrator:
     def _record_consents(self, arguments: Sequence[str], prompt: str) -> None:
         """Note what a prompt has announced. A side that is discarded can have writes from before both of its dates."""
         chosen = advice.find_chosen_node(arguments, self._world.cluster.nodes)
+        durable = _UNSAVED.sub("", prompt)  # Only the cache has unsaved writes.
         for group, ledger in self._ledgers.items():
-            if not (dates := advice.find_loss_dates(prompt, group)):
+            if not (dates := advice.find_loss_dates(prompt if group == Cache.name else durable, group)):
                 continue
             if "--quarantine" in arguments:
                 ledger.consents += [Consent(-math.inf, time.time())] if group in arguments else []
