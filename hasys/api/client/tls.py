@@ -100,7 +100,7 @@ class TlsIdentity:
             raise ConfigRefused(
                 msg(
                     "api_tls.files_mismatch",
-                    "{names}: the files do not match or are corrupt ({cause})",
+                    "{names}: the files do not match or are corrupt ({cause}); restore them from a backup",
                     names=names,
                     cause=e.strerror or e,
                 )
