@@ -138,6 +138,17 @@ def _prepare_staging(mount_point: Path, directory: str) -> bool:
     marker, staging = mount_point / COPY_MARKER, mount_point / STAGING_DIRECTORY
     entries = [path for path in mount_point.iterdir() if path not in (marker, staging)]
     existing = [path for path in entries if path.name != _LOST_AND_FOUND]
+    is_committing = any(staging.glob("*")) and not (staging / JOURNAL_NAME).exists()
+    if existing and is_committing and not marker.exists():
+        raise Refused(
+            msg(
+                "volume_step.marker_missing",
+                "the volume has an unfinished copy in {staging}, but not the file {marker}; mount it, and create that "
+                "file to copy again, or remove that directory if the volume has been in use",
+                staging=STAGING_DIRECTORY,
+                marker=COPY_MARKER,
+            )
+        )
     if staging.exists() and (existing or not os.path.isdir(directory)):
         shutil.rmtree(staging)
     if existing and not marker.exists():

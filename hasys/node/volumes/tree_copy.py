@@ -14,7 +14,6 @@ import stat
 import struct
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from pathlib import Path
 
 from hasys.linux.file_attributes import copy_attributes, read_xattrs
@@ -46,9 +45,9 @@ class TreeCopy:
 
     def survey(self) -> None:
         """Measure the work, and remove from the target whatever does not match the source. Call this first."""
-        recorded: dict[bytes, int] = {}
-        with suppress(struct.error):
-            recorded = dict(_RECORD.iter_unpack(read_or_empty(self._target / JOURNAL_NAME)))
+        journal = read_or_empty(self._target / JOURNAL_NAME)
+        entries = journal[: -_RECORD.size]
+        recorded = dict(_RECORD.iter_unpack(entries)) if journal == _with_checksum(entries) else {}
         for source, target, status in self._walk():
             if stat.S_ISDIR(status.st_mode):
                 self._prepare_directory(source, target)
@@ -82,9 +81,8 @@ class TreeCopy:
     def save(self) -> None:
         """Write the journal, after the data that it describes."""
         self._sync()
-        replace_file(
-            self._target / JOURNAL_NAME, b"".join(_RECORD.pack(*item) for item in self._offsets.items()), 0o600
-        )
+        entries = b"".join(_RECORD.pack(*item) for item in self._offsets.items())
+        replace_file(self._target / JOURNAL_NAME, _with_checksum(entries), 0o600)
 
     def _sync(self) -> None:
         commands.run(("sync", "--file-system", "--", self._target), timeout=commands.UNTIL_STALLED)
@@ -160,6 +158,11 @@ def _copy_attributes(source: Path, target: Path, status: os.stat_result) -> None
 def _identify(source: Path, status: os.stat_result) -> bytes:
     numbers = (status.st_ino, status.st_mode, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
     return hashlib.blake2b(os.fsencode(f"{numbers}{source}"), digest_size=16).digest()
+
+
+def _with_checksum(entries: bytes) -> bytes:
+    """A wrong offset would leave a hole in a file. Earlier versions take the checksum for the key of no file."""
+    return entries + _RECORD.pack(hashlib.blake2b(entries, digest_size=16).digest(), 0)
 
 
 def _weigh(status: os.stat_result, offset: int) -> int:
