@@ -15,8 +15,7 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
-from hasys.portable import files as portable_files
-from hasys.util.files import replace_file
+from hasys.util.files import read_untrusted, replace_file
 
 _SUFFIX, _MAX_BYTES = ".damage", 64
 own_directories: set[Path] = set()
@@ -85,9 +84,7 @@ def _notice_path(path: Path) -> Path:
 def _read_consequence(notice: Path) -> Consequence:
     """Assume the worst if the notice itself is damaged. Another user may be able to replace it with a pipe."""
     with suppress(OSError, ValueError):
-        flags = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)
-        with open(portable_files.open_file(notice, flags, follow_links=False), "rb") as file:
-            return Consequence((file.read(_MAX_BYTES) or b"").decode())
+        return Consequence(read_untrusted(notice, _MAX_BYTES).decode())
     return Consequence.UNUSABLE
 
 

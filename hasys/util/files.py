@@ -46,6 +46,13 @@ def read_or_empty(path: Path) -> bytes:
         return b""
 
 
+def read_untrusted(path: Path, max_bytes: int = -1) -> bytes:
+    """Read a file that another user may have replaced with a link or a pipe. May raise ``OSError``."""
+    flags = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)
+    with open(portable_files.open_file(path, flags, follow_links=False), "rb") as file:
+        return file.read(max_bytes) or b""
+
+
 def read_end(path: Path, max_bytes: int) -> bytes:
     """Return the last bytes of a file, or none if it does not exist. May raise ``OSError``."""
     with suppress(FileNotFoundError), path.open("rb") as file:

@@ -24,7 +24,7 @@ from hasys.model.errors import Refused
 from hasys.util import damage_notices
 from hasys.util.damage_notices import Consequence
 from hasys.util.disk_reserve import Borrower
-from hasys.util.files import replace_file, staging_files, sync_directory
+from hasys.util.files import read_untrusted, replace_file, staging_files, sync_directory
 
 T = TypeVar("T")
 
@@ -154,6 +154,14 @@ def read(
     return value
 
 
+def read_or_refuse(path: Path, parse: Callable[[bytes], T], if_removed: IfRemoved = IfRemoved.RESTORE) -> T | None:
+    """Like :func:`read`, but raise :func:`refusal` instead of :class:`Damaged`."""
+    try:
+        return read(path, parse, if_removed)
+    except Damaged as error:
+        raise refusal(path, error) from None
+
+
 def refusal(path: Path, error: Damaged) -> Refused:
     """Return the error for a record that is beyond repair, if hasys can continue without it."""
     return Refused(
@@ -169,7 +177,7 @@ def refusal(path: Path, error: Damaged) -> Refused:
 def _read_bytes(path: Path) -> bytes | None:
     """Return the bytes of a file, or None if there is none. A bad sector counts as damage."""
     try:
-        return path.read_bytes()
+        return read_untrusted(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:

@@ -73,12 +73,12 @@ def test_every_flipped_bit_and_every_cut_is_found(path: Path) -> None:
 
 
 def test_bad_sector_is_repaired(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def read_bytes(file: Path, read=Path.read_bytes) -> bytes:
+    def read_bytes(file: Path, read=records.read_untrusted) -> bytes:
         if file == path:
             raise OSError(errno.EIO, "bad sector")
         return read(file)
 
-    monkeypatch.setattr(Path, "read_bytes", read_bytes)
+    monkeypatch.setattr(records, "read_untrusted", read_bytes)
     assert records.read(path, json.loads) == {"web": 1}
     assert damage_notices.find([path.parent]) == [Notice(path, Consequence.REPAIRED)]
 
