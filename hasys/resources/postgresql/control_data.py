@@ -28,7 +28,7 @@ PLACEHOLDER_REASON = "not used here"
 FIRST_USER_OID = 16384
 """Every object that is created after ``initdb`` has at least this OID."""
 _OPTIONS_FILE = "postmaster.opts"
-_PUT_BACK = re.compile(r"hasys_put_back\.(\d+)")
+_PUT_BACK = re.compile(r"\.?hasys_put_back\.(\d+)(\.copy)?")
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 
 
@@ -281,7 +281,7 @@ def record_put_back(cluster: PostgresCluster, highest_timeline: int) -> None:
 
     Another server may have written different WAL under one of its timeline numbers, so a rewind would not be safe.
     """
-    write_file(cluster.data / f"hasys_put_back.{highest_timeline}", "", cluster.user)
+    write_record(cluster.data / f"hasys_put_back.{highest_timeline}", None, cluster.user)
 
 
 def precedes_put_back(primary_files: Iterable[str], timeline: int) -> bool:

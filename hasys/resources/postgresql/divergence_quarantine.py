@@ -26,6 +26,7 @@ _SERVER_FILES = re.compile(
     rf"{SERVER_DIRECTORIES}|PG_VERSION|log|pg_log|postmaster\.(pid|opts)|(standby|recovery)\.signal"
     r"|backup_manifest|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf"
     r"|hasys\.(crt|key|stanzas)|zz-hasys\.conf|pgsql_tmp\.hasys|hasys_put_back\.\d+"
+    r"|\.hasys[._].+\.(copy|damage)"
 )
 """The top-level names that PostgreSQL and hasys create in a data directory."""
 _WAL_INSTRUCTIONS = """\

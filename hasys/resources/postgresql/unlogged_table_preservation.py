@@ -16,11 +16,11 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.sql_session import session_options
-from hasys.util import async_commands, commands
+from hasys.util import async_commands, commands, records
 from hasys.util.files import sync_directory
 
 log = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ def hide_init_forks(cluster: PostgresCluster) -> None:
         return
     restore_init_forks(cluster)
     if control.is_clean_shutdown and (forks := _glob_relation_files(cluster, "*_init")):
-        write_file(_marker_path(cluster), "", cluster.user)
+        write_record(_marker_path(cluster), None, cluster.user)
         for fork in forks:
             fork.rename(fork.with_suffix(_SUFFIX))
         _sync_directories(forks)
@@ -71,7 +71,7 @@ def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
         else:  # A client dropped the relation right after the promotion.
             file.unlink()
     _sync_directories(hidden)
-    _marker_path(cluster).unlink()
+    records.remove(_marker_path(cluster))
     return forks
 
 
@@ -111,7 +111,7 @@ async def restore_unlogged_after_promotion(server: PostgresServer) -> None:
 
 def has_hidden_forks(cluster: PostgresCluster) -> bool:
     """Return whether :func:`hide_init_forks` has hidden init forks that are not restored yet."""
-    return _marker_path(cluster).exists()
+    return records.is_marked(_marker_path(cluster))
 
 
 def has_unlogged_relations(cluster: PostgresCluster) -> bool:

@@ -2,7 +2,7 @@
 
 pgBackRest cannot tell the two apart, because they have the same system identifier. A file in the data directory, which
 every kind of copy inherits, therefore names the owner of each stanza. Unlike the repository, it can be read before the
-server starts without delaying a failover. A missing or damaged file never stops the archiving.
+server starts without delaying a failover. A file beyond repair never stops the archiving.
 
 A clone of the whole cluster has the same group and the same servers, and differs only in its hardware. The file
 therefore also names the machine on which this replica has used each stanza.
@@ -20,11 +20,12 @@ from pathlib import Path
 
 from hasys.api.schema.postgresql_stanzas import stanza_key
 from hasys.linux import procfs
-from hasys.resources.postgresql.atomic_file_io import read_file, write_file
+from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
 from hasys.resources.postgresql.backup.repository import Stanza
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import records
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -131,16 +132,18 @@ class StanzaOwnership:
 
     def _read(self, data: Path | None = None) -> dict[str, set[str]]:
         try:
-            text = read_file((data or self._cluster.data) / FILE_NAME)
-            return {key: set(map(str, owner)) for key, owner in json.loads(text).items()}
-        except (OSError, ValueError, TypeError, AttributeError):
+            return records.read((data or self._cluster.data) / FILE_NAME, _parse) or {}
+        except (OSError, records.Damaged):
             return {}
 
     def _write(self, entries: dict[str, set[str]], data: Path | None = None) -> None:
         if entries != self._read(data):
-            write_file(
-                (data or self._cluster.data) / FILE_NAME, json.dumps(entries, default=sorted), self._cluster.user
-            )
+            content = {key: sorted(owner) for key, owner in entries.items()}
+            write_record((data or self._cluster.data) / FILE_NAME, content, self._cluster.user)
+
+
+def _parse(content: bytes) -> dict[str, set[str]]:
+    return {key: set(map(str, owner)) for key, owner in json.loads(content).items()}
 
 
 def read_hardware_ids() -> set[str]:

@@ -6,9 +6,10 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.configuration.publication import Publication
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import records
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,21 +31,21 @@ def _path(cluster: PostgresCluster) -> Path:
 
 
 def read_state(cluster: PostgresCluster, password: str) -> SharingState:
-    """Return the state. A damaged file counts as none, which at worst quarantines files unnecessarily."""
+    """Return the state. A file beyond repair counts as none, which at worst quarantines files unnecessarily."""
     try:
-        stored = json.loads(_path(cluster).read_bytes())
+        stored = records.read(_path(cluster), json.loads, records.IfRemoved.ACCEPT) or {}
         publication = Publication.decrypt(stored["publication"], password)
         return SharingState(publication, tuple(stored["hidden"]), stored["outdated"], "failed" in stored)
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError):
         return SharingState()
 
 
 def write_state(cluster: PostgresCluster, password: str, state: SharingState) -> None:
     """Durably replace the state. An empty state has no file."""
     if state == SharingState():
-        _path(cluster).unlink(missing_ok=True)
+        records.remove(_path(cluster))
         return
     text = state.publication.encrypt(password) if state.publication is not None else ""
     failed = {"failed": True} if state.has_failed_start else {}
-    content = json.dumps({"publication": text, "hidden": state.hidden, "outdated": state.outdated, **failed})
-    write_file(_path(cluster), content + "\n", cluster.user)
+    content = {"publication": text, "hidden": state.hidden, "outdated": state.outdated, **failed}
+    write_record(_path(cluster), content, cluster.user)

@@ -34,7 +34,7 @@ from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS, find_postmas
 from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util.quarantine import NoSpace, QuarantineEntry, disk_usage, has_space
 
-_NOT_DATA = ("postmaster.pid", "server.log", "pg_replslot/*", STAMP_NAME)
+_NOT_DATA = ("postmaster.pid", "server.log", "pg_replslot/*", f".{STAMP_NAME}.copy", STAMP_NAME)
 """What belongs to the earlier life of the copy. A backup has no slots either."""
 
 

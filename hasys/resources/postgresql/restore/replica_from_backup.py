@@ -6,6 +6,7 @@ import logging
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
+from hasys.model.data_restore import DatabaseStamp
 from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.resources.postgresql import control_data, remote_primary_queries
@@ -16,7 +17,8 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replication_decisions import is_ancestor, is_wal_removed
 from hasys.resources.postgresql.restore.recovery import AUTO_CONF, CurrentHistory, Recovery
 from hasys.resources.postgresql.restore.staging_area import StagingArea
-from hasys.resources.postgresql.restore.stamp import STAMP_NAME
+from hasys.resources.postgresql.restore.stamp import STAMP_NAME, write_stamp
+from hasys.util import dataclass_json
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +53,8 @@ async def restore_replica(
                 await cluster.threads.run(write_file, cluster.data / AUTO_CONF, settings, cluster.user)
                 sql = f"select coalesce(pg_read_file('{STAMP_NAME}', 0, 4096, true), '{{}}')"  # It is not in the WAL.
                 if (stamp := await remote_primary_queries.query_value(cluster, peer, context.password, sql)) != "{}":
-                    await cluster.threads.run(write_file, cluster.data / STAMP_NAME, stamp, cluster.user)
+                    parsed = dataclass_json.decode(DatabaseStamp, stamp.encode())
+                    await cluster.threads.run(write_stamp, cluster.data, parsed, cluster.user)
                 return True
         log.warning("%s: the WAL archive is too far behind %s; taking a base backup instead", cluster.name, peer.name)
     except (HasysError, OSError) as e:

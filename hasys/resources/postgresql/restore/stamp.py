@@ -5,30 +5,27 @@ A replica that had anything which the restore undid is rewound or cloned, and bo
 
 from __future__ import annotations
 
-import os
+import json
 from pathlib import Path
 
 from hasys.model.data_restore import DatabaseStamp
-from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.divergence import list_segments
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import dataclass_json
+from hasys.util import dataclass_json, records
 
 STAMP_NAME = "hasys_restored"
-_MAX_BYTES = 4096
 
 
 def read_stamp(data: Path) -> DatabaseStamp:
-    try:  # The database's user controls the directory.
-        with open(os.open(data / STAMP_NAME, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            stamp: DatabaseStamp = dataclass_json.decode(DatabaseStamp, file.read(_MAX_BYTES) or b"")
-    except (FileNotFoundError, dataclass_json.DecodeError):
+    try:
+        return records.read(data / STAMP_NAME, dataclass_json.parser(DatabaseStamp)) or DatabaseStamp()
+    except records.Damaged:
         return DatabaseStamp()
-    return stamp
 
 
 def write_stamp(data: Path, stamp: DatabaseStamp, user: str) -> None:
-    write_file(data / STAMP_NAME, dataclass_json.encode(stamp).decode(), user)
+    write_record(data / STAMP_NAME, json.loads(dataclass_json.encode(stamp)), user)
 
 
 def read_wal_timeline(cluster: PostgresCluster) -> int:

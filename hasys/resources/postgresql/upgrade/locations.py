@@ -77,7 +77,7 @@ def tablespace_links(data: Path) -> dict[str, Path]:
 def state_files(data: Path) -> dict[str, Path]:
     """Return the files with the state of an instance, in the order in which they are removed."""
     files = {suffix: beside(data, suffix) for suffix in _STATE_SUFFIXES}
-    return {"hasys.copy": records.copy_path(files["hasys"]), **files}
+    return {f"{suffix}.copy": records.copy_path(file) for suffix, file in files.items()} | files
 
 
 def beside(directory: Path, suffix: str) -> Path:
