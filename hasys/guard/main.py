@@ -21,6 +21,7 @@ from pathlib import Path
 
 import hasys
 from hasys.config import NodeConfig, reloading
+from hasys.config.identity import check_identity
 from hasys.guard import (
     agent_restart,
     crash_log,
@@ -370,6 +371,8 @@ def run(config: NodeConfig) -> None:
         raise Refused(
             msg("guard.already_running", "{path}: another guard of this node is running", path=config.run_dir)
         ) from None
+    if config.policy:  # Under a majority, a guard with a wrong identity merely gets no lease.
+        check_identity(config)
     GuardProcess(config).run()
 
 

@@ -18,9 +18,10 @@ import struct
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import from_hex, to_hex
+from hasys.model.lease_secrets import derive_key as derive_key
+from hasys.model.lease_secrets import parse_secret as parse_secret
 from hasys.model.network_faults import FaultLevel, InterfaceFault, restore_link_fault_code
 from hasys.model.value_class import value_class
 
@@ -239,27 +240,6 @@ class LeaderHint:
 
 
 LeaseMessage = KeepAlive | Grant | LeaderHint
-
-
-def derive_key(cluster_secret: bytes, node: str) -> bytes:
-    """Derive the key for one node's datagrams from the cluster's 32-byte lease secret."""
-    return hmac.digest(cluster_secret, b"hasys lease key 1\0" + node.encode(), "sha256")
-
-
-def parse_secret(content: bytes) -> bytes:
-    """Parse the 64 hexadecimal digits in lease.secret or node.secret.
-
-    Raise :class:`hasys.model.errors.Refused` if the content is anything else.
-    """
-    try:
-        secret = bytes.fromhex(content.decode("ascii").strip())
-    except ValueError:
-        secret = b""
-    if len(secret) != 32:
-        raise Refused(
-            msg("lease.invalid_secret", "invalid secret: expected 64 hexadecimal digits, as written by 'hasys init'")
-        )
-    return secret
 
 
 @functools.lru_cache(maxsize=256)

@@ -24,6 +24,7 @@ from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.what_if_service import WhatIfService
 from hasys.config import ARBITER, GATEWAY, NodeConfig, reloading
 from hasys.config.client_server_list import ClientServerListUpdater
+from hasys.config.identity import check_identity
 from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX, KeepAlive
 from hasys.linux import memory_lock
@@ -235,7 +236,7 @@ class Store:
         if self._is_restore_unfinished and self.engine.status().quorum:
             self._is_restore_unfinished = False
             with contextlib.suppress(OSError):
-                self.config.restore_remedy_file.unlink()
+                records.remove(self.config.restore_remedy_file, durable=False)
 
     def _on_lease_change(self) -> None:
         self._refresh_watchdog_timeouts()
@@ -373,6 +374,7 @@ async def run_components(store: Store, stop: asyncio.Event) -> None:
 
 
 async def _serve_until_signal(config: NodeConfig) -> None:
+    check_identity(config)
     stop = asyncio.Event()
     gc.collect()
     gc.freeze()  # imported objects live forever, so collections can skip them

@@ -113,12 +113,13 @@ def write(
     Borrower(path).run(replace_both, 2 * len(data))
 
 
-def remove(path: Path) -> None:
-    """Remove a record durably, if it exists. May raise ``OSError``."""
+def remove(path: Path, *, durable: bool = True) -> None:
+    """Remove a record, if it exists. May raise ``OSError``."""
     for file in (copy_path(path), path):
         with suppress(FileNotFoundError, NotADirectoryError):
             file.unlink()
-            sync_directory(path.parent)
+            if durable:
+                sync_directory(path.parent)
 
 
 def read(

@@ -124,7 +124,7 @@ class CaDirectory:
 
     def renewed_managers(self) -> tuple[str, ...]:
         """Return the managers that are known to use the new CA."""
-        return tuple(read_or_empty(self._managers).decode().split())
+        return tuple(read_or_empty(self._managers).decode(errors="replace").split())
 
     def record_renewed_manager(self, name: str) -> None:
         with lock_directory(self.path):

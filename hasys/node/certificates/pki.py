@@ -123,7 +123,7 @@ class CertificateAuthority:
                     output=error.strerror,
                 )
             ) from None
-        except (ValueError, TypeError):
+        except (ValueError, TypeError, UnsupportedAlgorithm):
             raise ConfigRefused(
                 msg("pki.invalid_ca_key", "{path}: not a private key in PEM format", path=directory / key_name)
             ) from None
@@ -252,7 +252,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(path.read_bytes())
     except OSError as error:
         raise ConfigRefused(f"{path}: {error.strerror}") from None
-    except ValueError:
+    except (ValueError, x509.InvalidVersion):
         raise ConfigRefused(
             msg("pki.invalid_certificate", "{path}: not a certificate in PEM format", path=path)
         ) from None

@@ -26,6 +26,7 @@ from typing import Any
 import grpc
 
 from hasys.config import NodeConfig
+from hasys.config.identity import check_identity
 from hasys.config.node_yaml_parser import load
 from hasys.linux.priority import raise_priority
 from hasys.model.coded_messages import join_texts, msg
@@ -121,6 +122,7 @@ class StoreThread(threading.Thread):
 
     async def _serve(self, config: NodeConfig) -> None:
         loop, stop = asyncio.get_running_loop(), asyncio.Event()
+        check_identity(config)
         store = Store(config, self._ports)
         loop.add_reader(self._channel, self._on_readable, stop)
         reporter = loop.create_task(self._report(store))
