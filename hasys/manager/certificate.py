@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -97,7 +98,7 @@ def ensure_certificate(directory: Path, hosts: Sequence[str] = ()) -> tuple[Path
     The certificate is valid for this machine and for the names and addresses in ``hosts``.
     """
     certificate, key = directory / "page.crt", directory / "page.key"
-    if not (key.exists() and _is_usable(certificate) and all(is_valid_for(certificate, host) for host in hosts)):
+    if not (_is_usable(certificate, key) and all(is_valid_for(certificate, host) for host in hosts)):
         certificate_pem, key_pem = _create_self_signed(hosts)
         replace_files({certificate: (certificate_pem, 0o644), key: (key_pem, 0o600)})
     return certificate, key
@@ -113,14 +114,16 @@ def is_valid_for(certificate: Path, host: str) -> bool:
     return _to_general_name(host) in names or _to_general_name(f"*.{host.partition('.')[2]}") in names
 
 
-def _is_usable(certificate: Path) -> bool:
-    """Return whether the certificate is readable, is not about to expire, and has a lifetime that browsers accept.
+def _is_usable(certificate: Path, key: Path) -> bool:
+    """Return whether the certificate fits the key, is not about to expire, and has a lifetime that browsers accept.
 
     Earlier versions created certificates with a longer lifetime. Those are replaced.
     """
     try:
+        check_certificate(certificate, key)
+        serialization.load_pem_private_key(key.read_bytes(), None)  # OpenSSL checks only the key's public part.
         period = read_validity(certificate)
-    except ConfigRefused:
+    except (ConfigRefused, ValueError, UnsupportedAlgorithm):
         return False
     now = datetime.datetime.now(datetime.UTC).timestamp()
     return (

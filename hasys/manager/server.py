@@ -18,6 +18,7 @@ import uvicorn
 
 from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.sd_notify import READY, Notifier, inherited_fds
+from hasys.manager import damage
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.auth.second_factors import SecondFactorStore
@@ -96,6 +97,7 @@ class Manager:
     def __init__(
         self, settings: ManagerSettings, database: Database, vault: SecretCipher, descriptors: Mapping[str, int]
     ) -> None:
+        self._database = database
         sign_on = SingleSignOn(settings.data_dir.sign_on_file)
         self.accounts = AccountStore(database, time.time, time.monotonic, sign_on.authenticate)
         self.sessions = SessionStore(database, time.time, time.monotonic)
@@ -187,8 +189,8 @@ class Manager:
         )
 
     def annotate_live_message(self, message: pb.Live) -> None:
-        """Add the recorder's error and the state of the demo to a live message."""
-        set_prose(message, trouble=self._recorder.error)
+        """Add the recorder's error, any damage and the state of the demo to a live message."""
+        set_prose(message, trouble=self._recorder.error or self._database.warning)
         if self._demo is not None:
             message.stage.CopyFrom(self._demo.stage)
 
@@ -252,8 +254,7 @@ async def serve(
     descriptors = inherited_fds()
     inherited = descriptors.get("page")
     listener = listen(settings.address, settings.port) if inherited is None else socket.socket(fileno=inherited)
-    database = await asyncio.to_thread(Database, settings.database or settings.data_dir.database_url)
-    vault = await asyncio.to_thread(SecretCipher, settings.data_dir.path / "notifications.key")
+    database, vault = await damage.open_state(settings.data_dir, settings.database)
     manager = Manager(settings, database, vault, descriptors)
     await deployment.attach(manager, database)
     static_dir = Path(str(files("hasys.manager") / "page"))
@@ -281,7 +282,8 @@ async def serve(
     server = uvicorn.Server(config)
     stop = partial(setattr, server, "should_exit", True)
     try:
-        async with manager.running(reloader.run, partial(deployment.run, manager, stop)):
+        watch = partial(damage.watch_notices, settings.data_dir, database)
+        async with manager.running(reloader.run, watch, partial(deployment.run, manager, stop)):
             replace_file(settings.data_dir.url_file, f"{settings.url}\n".encode())
             announce(f"hasys manager: {settings.url}")
             if token := await manager.accounts.create_bootstrap_link():

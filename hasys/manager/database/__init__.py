@@ -6,6 +6,7 @@ import asyncio
 import logging
 import sqlite3
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeVar
 
 import sqlalchemy as sa
@@ -14,6 +15,8 @@ from alembic.config import Config
 from alembic.util.exc import CommandError
 from sqlalchemy.exc import ArgumentError, DBAPIError, NoSuchModuleError
 
+from hasys.manager.database.seal import Seal
+from hasys.manager.database.tables import AUDIT_LOG
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
 
@@ -25,8 +28,11 @@ BUSY_TIMEOUT_SECONDS = 5.0
 class Database:
     """Runs transactions in worker threads: ``await database.transact(lambda connection: ...)``."""
 
-    def __init__(self, url: str, busy_timeout: float = BUSY_TIMEOUT_SECONDS) -> None:
-        """Open the database and migrate its schema to this version. Raises ``Refused`` if it cannot be used."""
+    def __init__(self, url: str, busy_timeout: float = BUSY_TIMEOUT_SECONDS, serial_file: Path | None = None) -> None:
+        """Open the database and migrate its schema to this version. Raises ``Refused`` if it cannot be used.
+
+        With a ``serial_file``, which only one process may use, a removed or older SQLite file is refused.
+        """
         try:
             self._engine = sa.create_engine(url, **_engine_options(url, busy_timeout))
         except (ArgumentError, NoSuchModuleError, ModuleNotFoundError) as error:
@@ -37,11 +43,20 @@ class Database:
                     output=error,
                 )
             ) from None
+        self.warning = ""
+        """The damage that this process has found last."""
+        self._seal: Seal | None = None
         if self._engine.dialect.name == "sqlite":
             sa.event.listen(self._engine, "connect", _configure_sqlite)
         try:
             self._migrate()
+            if self._engine.dialect.name == "sqlite":
+                self._seal = Seal(self._engine, serial_file, self.record_damage)
+        except Refused:
+            self.close()
+            raise
         except DBAPIError as error:
+            self.close()
             raise Refused(
                 msg(
                     "manager_database.open_failed",
@@ -76,7 +91,7 @@ class Database:
 
     def _run_transaction(self, work: Callable[[sa.Connection], _Result]) -> _Result:
         try:
-            with self._engine.begin() as connection:
+            with self._seal.begin() if self._seal else self._engine.begin() as connection:
                 return work(connection)
         except sa.exc.IntegrityError:
             raise
@@ -88,6 +103,12 @@ class Database:
                     output=self._describe(error),
                 )
             ) from None
+
+    def record_damage(self, connection: sa.Connection, text: str) -> None:
+        """Report a damaged file in the log, in the audit log and in the web interface."""
+        logging.getLogger("hasys.manager").error("%s", text)
+        self.warning, row = text, {"person": "hasys manager", "what": str.__str__(text), "address": ""}
+        connection.execute(sa.insert(AUDIT_LOG).values(time=sa.extract("epoch", sa.func.now()), **row))
 
     def _describe(self, error: DBAPIError) -> str:
         summary = str(error.orig).strip().partition("\n")[0]

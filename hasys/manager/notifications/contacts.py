@@ -87,7 +87,17 @@ class SecretCipher:
         """Load the key from ``path``. The key is created on the first start."""
         if not path.exists():
             create_and_sync_file(path, Fernet.generate_key())
-        self._key = Fernet(path.read_bytes())
+        try:
+            self._key = Fernet(path.read_bytes())
+        except ValueError:
+            raise Refused(
+                msg(
+                    "manager_database.key_damaged",
+                    "{path} is damaged; restore it from a backup, or remove it and enter the secrets of the contacts "
+                    "and the second factors again",
+                    path=path,
+                )
+            ) from None
 
     def encrypt(self, text: str) -> str:
         return self._key.encrypt(text.encode()).decode()

@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
+from google.protobuf.message import DecodeError
+
 from hasys.api.client import join_manager
 from hasys.linux.sd_notify import READY, Notifier
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
@@ -100,6 +102,14 @@ def read_invitation(directory: Path) -> Invitation:
                 "no notifier is set up here; run 'hasys manager notifier join' first, or specify --data",
             )
         ) from None
+    except (Refused, UnicodeError):
+        raise Refused(
+            msg(
+                "fallback_notifier.token_damaged",
+                "{path} is damaged; remove its directory, and run 'hasys manager notifier join' with a new token",
+                path=directory / _TOKEN_FILE,
+            )
+        ) from None
 
 
 @asynccontextmanager
@@ -165,9 +175,9 @@ class FallbackNotifier:
         self.coordinator = SenderCoordinator(invitation.name, dispatcher, [cluster], monotonic)
         self.peers = pb.NotifierSettings()
         """The part of the settings that names the other notifiers."""
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError, DecodeError):  # The manager sends the peers again.
             self.peers.ParseFromString((directory / _PEERS_FILE).read_bytes())
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError, ValueError, LookupError, TypeError):  # At worst, an alert is repeated.
             self.coordinator.restore_checkpoint((directory / _SENT_FILE).read_text("ascii"))
 
     def state(self) -> pb.SenderState:

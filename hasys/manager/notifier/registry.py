@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import fnmatch
 import hashlib
 import json
 import time
@@ -18,7 +19,7 @@ from hasys.manager.notifier.protocol import Invitation, ca_digest
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.util.files import replace_file
+from hasys.util import records
 
 _CONNECTED_SECONDS = 60.0
 
@@ -44,9 +45,10 @@ class NotifierRegistry:
 
     def entries(self) -> list[NotifierEntry]:
         entries = []
-        for path in sorted(self._directory.glob("*.json")):
-            with suppress(OSError, ValueError, TypeError):  # one damaged file must not lock out the other notifiers
-                entries.append(NotifierEntry(**json.loads(path.read_bytes())))
+        for name in fnmatch.filter(records.list_names(self._directory), "*.json"):
+            with suppress(OSError, records.Damaged):  # one damaged file must not lock out the other notifiers
+                if entry := records.read(self._directory / name, _parse_entry, records.IfRemoved.ACCEPT):
+                    entries.append(entry)
         return entries
 
     def invite(self, name: str, cluster: str, url: str, port: int) -> Invitation:
@@ -132,10 +134,14 @@ class NotifierRegistry:
 
     def _write_entry(self, entry: NotifierEntry) -> None:
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        replace_file(self._path(entry, "json"), json.dumps(asdict(entry)).encode())
+        records.write(self._path(entry, "json"), json.dumps(asdict(entry)).encode())
 
     def _path(self, entry: NotifierEntry, suffix: str) -> Path:
         return self._directory / f"{entry.cluster}.{entry.name}.{suffix}"
+
+
+def _parse_entry(content: bytes) -> NotifierEntry:
+    return NotifierEntry(**json.loads(content))
 
 
 def derive_peer_key(peers: list[NotifierEntry]) -> str:

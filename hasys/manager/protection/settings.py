@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import DATA_DIRECTORY, SETTINGS_FILE, ManagerProtection
-from hasys.util import dataclass_json
-from hasys.util.files import read_or_empty
+from hasys.util import dataclass_json, records
 
 
 def load_protection() -> ManagerProtection | None:
-    """Return the settings, or None if this machine's manager is not protected."""
-    content = read_or_empty(Path(SETTINGS_FILE))
-    return dataclass_json.decode(ManagerProtection, content) if content else None
+    """Return the settings, or None if this machine's manager is not protected. Raises ``Refused``."""
+    with suppress(OSError):
+        parse = dataclass_json.parser(ManagerProtection)
+        return records.read_or_refuse(Path(SETTINGS_FILE), parse, records.IfRemoved.REFUSE)
+    return None
 
 
 def check_active_node() -> None:

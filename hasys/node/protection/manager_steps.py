@@ -30,7 +30,7 @@ from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.node.protection.programs import show_unit, systemctl
-from hasys.util import dataclass_json, systemd
+from hasys.util import dataclass_json, records, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.workflows.progress import ignore_progress
 
@@ -109,7 +109,7 @@ def install(protection: ManagerProtection, node: str) -> None:
     has_unit = show_unit(MANAGER_UNIT).is_active or (settings.exists() and (UNIT_DIR / MANAGER_UNIT).exists())
     settings.parent.mkdir(exist_ok=True)
     settings.parent.chmod(0o755)
-    replace_file(settings, dataclass_json.encode(protection), PUBLIC_MODE)
+    records.write(settings, dataclass_json.encode(protection), PUBLIC_MODE)
     certificate = (Path(protection.certificate[0]), Path(protection.certificate[1])) if protection.certificate else None
     units = {_STANDBY.unit: _render_standby_unit(protection, node, certificate)}
     if not has_unit:
@@ -162,7 +162,7 @@ def remove_standby() -> None:
         systemctl("daemon-reload")
     shutil.rmtree(STANDBY_DIRECTORY, ignore_errors=True)
     Path("/var/lib", STANDBY_DIRECTORY.name).unlink(missing_ok=True)
-    Path(SETTINGS_FILE).unlink(missing_ok=True)
+    records.remove(Path(SETTINGS_FILE))
     with suppress(OSError):
         Path(SETTINGS_FILE).parent.rmdir()
 
