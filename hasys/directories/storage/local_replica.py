@@ -194,6 +194,7 @@ class OpenReplica:
             self._layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
             self._new_layout: layout.Layout | None = None
             """A layout that is stored once the log covers its differences from the stored one."""
+            self.verification_file = VerificationFile(self._metadata_fd, loop)
             stored_layout = layout.read_layout(self._layout_file)
             has_left = marker is not None and marker.left
             is_log_void = has_left or self.log.is_damaged or not self.metadata_file.initialized
@@ -202,7 +203,6 @@ class OpenReplica:
                 if is_log_void:  # The evidence is about to be overwritten.
                     layout.invalidate_layout(self._layout_file)
                 self._write_marker()
-            self.verification_file = VerificationFile(self._metadata_fd, loop)
             self.write_tracker = sole_writer_tracking.WriteTracker(
                 run_dir, settings.group, directories, self._roots, undo
             )
@@ -295,11 +295,13 @@ class OpenReplica:
         for path, is_damaged in (
             (self._own_path("notes"), self.metadata_file.has_lost_copy),
             (self.serial_file.path, self.serial_file.is_damaged),
+            (self._own_path("compared"), self.verification_file.is_damaged),
         ):
             if is_damaged:
                 self._on_damage(
                     msg("directory_replica.damage_rewritten", "{path} was damaged, and is written again", path=path)
                 )
+        self.verification_file.store(self.verification_file.state)  # This writes only a damaged file.
 
     def confirmed_serials(self) -> Serials:
         """Return the numbers for :attr:`serial_file`. Any thread may call this."""

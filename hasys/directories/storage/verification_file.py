@@ -32,8 +32,9 @@ class VerificationFile:
         self._is_writing = False
         self.predates_upgrade = True
         """Whether the replicas may still differ in the attributes that releases up to 0.4.0 lost."""
+        self.is_damaged = False
         self.state = self._read()
-        self._written = self.state, self.predates_upgrade
+        self._written = None if self.is_damaged else (self.state, self.predates_upgrade)
 
     def store(self, state: VerificationState) -> None:
         """Replace the state."""
@@ -60,6 +61,8 @@ class VerificationFile:
                     if isinstance(state, VerificationState):
                         self.predates_upgrade = not number
                         return replace(state, verified_at=verified_at)
+        else:
+            self.is_damaged = bool(content)
         return VerificationState(verified_at, {}, ())
 
     def _write(self, state: VerificationState, predates_upgrade: bool) -> None:
