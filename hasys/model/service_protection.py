@@ -8,6 +8,8 @@ from ipaddress import ip_address
 
 BOOT_UNITS_LABEL = "boot-units"
 """The label of a SystemdUnit that lists its :attr:`UnitProfile.boot_units`, separated by spaces."""
+GENERATED_UNITS_DIR = "/var/lib/hasys-generated-units"
+"""The records of how each program was started before it got a generated unit."""
 FIRST_LOGIN_ID = 1000
 """Lower IDs belong to system accounts."""
 _LATER = {"omit_empty": True}

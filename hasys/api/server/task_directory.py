@@ -12,13 +12,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from google.protobuf.message import DecodeError
-
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.output_decoding import decode_output
 from hasys.model.task_states import EXPIRED, INTERRUPTED, RUNNING, UNFINISHED, WAITING
 from hasys.portable import files as portable_files
-from hasys.util.files import create_and_sync_file, ensure_private_directory, read_end, replace_file, sync_directory
+from hasys.util import records
+from hasys.util.files import create_and_sync_file, ensure_private_directory, read_end, sync_directory
 from hasys.v1 import api_pb2 as api
 
 APPROVAL_SECONDS = 3600
@@ -57,14 +56,16 @@ class TaskDirectory:
         sync_directory(self.path.parent)
 
     def write(self, task: api.Task) -> None:
-        replace_file(self._record_file, task.SerializeToString())
+        records.write(self._record_file, task.SerializeToString())
 
     def read(self) -> api.Task | None:
         """Return the task in its current state, without its output, or None if there is no such task."""
         has_lost_runner = self.is_claimed() and not self._is_locked()  # In this order, no result is missed.
         try:
-            task = api.Task.FromString(self._record_file.read_bytes())
-        except (FileNotFoundError, DecodeError):
+            task = records.read(self._record_file, api.Task.FromString)
+        except records.Damaged:
+            return None
+        if task is None:
             return None
         if task.state == WAITING and abs(time.time() - task.created.seconds) > APPROVAL_SECONDS:
             task.state = EXPIRED

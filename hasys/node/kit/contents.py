@@ -88,9 +88,11 @@ def update_packages(
 ) -> Iterator[str]:
     """Make ``directory`` hold the archives of these Debian packages, and yield the omissions."""
     record = directory / _DEVIATIONS
-    built = dataclass_json.decode(Mapping[str, tuple[str, ...]], read_or_empty(record) or b"{}")
+    built: Mapping[str, tuple[str, ...]] = {}
+    with suppress(dataclass_json.DecodeError):  # Without the record, every archive is made again.
+        built = dataclass_json.decode(Mapping[str, tuple[str, ...]], read_or_empty(record))
     # An archive that was rebuilt from damaged files must not outlast their repair.
-    sound = (item for item in packages if set(built.get(item.name, ())) <= set(deviations.get(item.name, ())))
+    sound = (p for p in packages if p.name in built and set(built[p.name]) <= set(deviations.get(p.name, ())))
     _remove_others(directory, {str(record), *(str(directory / archive_name(item)) for item in sound)})
     missing = [item.name for item in packages if not (directory / archive_name(item)).exists()]
     if not missing:

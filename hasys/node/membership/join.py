@@ -302,13 +302,13 @@ class JoinMarker:
             token_id, client_id, state = (directory / MARKER_FILE).read_text("ascii").split()
         except (OSError, ValueError):
             return None
-        return cls(token_id, client_id, state == "known")
+        return cls(token_id, client_id, state != "unknown")  # Damage must not make a directory replaceable.
 
 
 def _is_from_unfinished_attempt(directory: Path) -> bool:
     """Return whether the directory is left over from an unfinished attempt, so that no process has ever used it."""
     marker = JoinMarker.read(directory)
-    return marker is not None and not marker.confirmed
+    return marker is not None and not marker.confirmed and not (directory / "data").exists()
 
 
 def _format_clock_skew(seconds: float) -> str:

@@ -16,7 +16,7 @@ from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import HasysError, Refused
 from hasys.model.former_names import respell_command_line
 from hasys.node.membership.machine_verification import load_local_members
-from hasys.util.files import replace_file
+from hasys.util import records
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
 
@@ -24,13 +24,20 @@ from hasys.v1 import objects_pb2 as pb
 @contextmanager
 def record_restore(config: NodeConfig, remedy: str) -> Iterator[None]:
     """Save the command line that continues the restore on this member, which the block stops."""
-    replace_file(config.restore_remedy_file, remedy.encode(errors="replace"))
+    records.write(config.restore_remedy_file, remedy.encode(errors="replace"))
     try:
         yield
     except Refused:  # After an interruption or a timeout, systemd completes the stop.
         if RoleLock(config.run_dir, "store").is_held():  # A later loss of the quorum must not advise this backup.
-            config.restore_remedy_file.unlink(missing_ok=True)
+            records.remove(config.restore_remedy_file)
         raise
+
+
+def read_remedy(config: NodeConfig) -> str:
+    """Return the command line that continues a restore, or "" if there is none or it cannot be read."""
+    with suppress(OSError, records.Damaged):
+        return records.read(config.restore_remedy_file, bytes.decode, records.IfRemoved.ACCEPT) or ""
+    return ""
 
 
 def find_restore(context: Path) -> pb.UnfinishedCommand | None:
@@ -39,11 +46,9 @@ def find_restore(context: Path) -> pb.UnfinishedCommand | None:
         context = context.expanduser().resolve()
         cluster_dir = context.parent if context.is_dir() else context.parent.parent
         for config in load_local_members(cluster_dir.glob("*/node.yaml")):
-            if (file := config.restore_remedy_file).exists():
-                record = pb.UnfinishedCommand(
-                    command="hasys restore", host=socket.gethostname(), remedy=file.read_text("utf-8")
-                )
-                record.since.FromSeconds(int(file.stat().st_mtime))
+            if remedy := read_remedy(config):
+                record = pb.UnfinishedCommand(command="hasys restore", host=socket.gethostname(), remedy=remedy)
+                record.since.FromSeconds(int(config.restore_remedy_file.stat().st_mtime))
                 return record
     return None
 

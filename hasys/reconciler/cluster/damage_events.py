@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
+from pathlib import Path
 
 import anyio
 from anyio import to_thread
@@ -12,6 +13,8 @@ from anyio import to_thread
 from hasys.api.client.damage_reporter import DamageReporter
 from hasys.config import NodeConfig
 from hasys.model.errors import HasysError
+from hasys.model.manager_protection import SETTINGS_FILE
+from hasys.model.service_protection import GENERATED_UNITS_DIR
 from hasys.reconciler.cluster.store_client import AgentReport
 from hasys.util import damage_notices
 
@@ -28,7 +31,9 @@ class DamageWatcher:
         member, cluster = config.path.parent, config.path.parent.parent
         self._directories = {config.data_dir, config.quarantine_index_dir, config.data_dir / "preparation"}
         self._directories |= {config.run_dir, member, member / "unprotect", cluster, cluster / "client"}
-        in_thread = partial(to_thread.run_sync, abandon_on_cancel=True)
+        self._directories |= {Path(GENERATED_UNITS_DIR), Path(SETTINGS_FILE).parent}
+        self._tasks = config.data_dir / "tasks"
+        self._in_thread = in_thread = partial(to_thread.run_sync, abandon_on_cancel=True)
         self._reporter = DamageReporter(config.name, lambda event: report(AgentReport(events=(event,))), in_thread)
 
     async def run(self) -> None:
@@ -36,6 +41,7 @@ class DamageWatcher:
         while True:
             await anyio.sleep(POLL_SECONDS)
             try:
-                await self._reporter.report_notices(self._directories | damage_notices.own_directories)
+                tasks = await self._in_thread(lambda: set(self._tasks.glob("*")))
+                await self._reporter.report_notices(self._directories | tasks | damage_notices.own_directories)
             except (HasysError, OSError) as error:
                 log.debug("cannot report damaged files yet: %s", error)

@@ -7,6 +7,7 @@ which dpkg keeps in an upgrade. A *stand-in* beside it gets the gate, and a chan
 
 from __future__ import annotations
 
+import fnmatch
 import hashlib
 import os
 import stat
@@ -19,6 +20,7 @@ from hasys.comparison.machine import Machine
 from hasys.comparison.packages import DpkgDatabase, open_database
 from hasys.model import scheduled_jobs as names
 from hasys.model.crontab import CronLine, Crontab
+from hasys.util import records
 from hasys.util.files import replace_file, sync_directory
 
 
@@ -56,17 +58,22 @@ class Conffiles:
 
     def synchronize(self, *, forget_missing: bool = False) -> None:
         """Pass on edits and upgrades, and remove the stand-ins that have lost their gate."""
-        records = self._path(names.CONFFILE_DIR)
-        for record in sorted(records.glob("[!.]*:*")):
-            self._synchronize(name := f"/etc/{record.name.replace(':', '/')}")
+        directory = self._path(names.CONFFILE_DIR)
+        for record in fnmatch.filter(records.list_names(directory), "*:*"):
+            self._synchronize(name := f"/etc/{record.replace(':', '/')}")
             if forget_missing and not os.path.lexists(self._path(name)):
-                record.unlink()
+                records.remove(directory / record)
         with suppress(OSError):
-            records.rmdir()
+            directory.rmdir()
+
+    def _read_record(self, name: str) -> tuple[int, str] | None:
+        return records.read_or_refuse(self._record(name), _parse_record)
 
     def _synchronize(self, name: str) -> None:
         path, stand_in = self._path(name), self._path(names.stand_in_of(name))
-        mode, digest = self._record(name).read_text().split()
+        if (record := self._read_record(name)) is None:
+            return
+        mode, digest = record
         text = _read(stand_in) if stand_in.exists() and not stand_in.is_symlink() else ""
         group = group_of_placeholder(text)
         copy = names.moved_path(group, name) if group else names.stand_in_of(name)
@@ -81,10 +88,10 @@ class Conffiles:
             self._quarantine(copy)
             stand_in.unlink(missing_ok=True)
             if not path.is_symlink():
-                path.chmod(int(mode, 8))
+                path.chmod(mode)
         else:
             if not self._path(copy).is_symlink():
-                self._exchange(name, copy, int(mode, 8), digest)
+                self._exchange(name, copy, mode, digest)
             present = stat.S_IMODE(path.stat().st_mode)
             if present != _disable(name, present):  # The administrator's mode stays, so the file itself gets the gate.
                 stand_in.chmod(present)
@@ -92,7 +99,7 @@ class Conffiles:
                 return
             stand_in.replace(path)
         sync_directory(path.parent)
-        self._record(name).unlink()
+        records.remove(self._record(name))
 
     def _exchange(self, name: str, copy: str, mode: int, digest: str) -> None:
         """Copy the side that has changed. If both have, the conffile wins and the other goes to the quarantine."""
@@ -109,13 +116,19 @@ class Conffiles:
 
     def _write_record(self, name: str, mode: int, text: str) -> None:
         self._record(name).parent.mkdir(mode=0o700, exist_ok=True)
-        replace_file(self._record(name), f"{mode:o} {_digest(text)}\n".encode())
+        # With a space instead of a line break, the seal is only a further field for the script that releases the jobs.
+        records.write(self._record(name), f"{mode:o} {_digest(text)} ".encode())
 
     def _record(self, name: str) -> Path:
         return self._path(names.CONFFILE_DIR) / name.removeprefix("/etc/").replace("/", ":")
 
     def _path(self, name: str) -> Path:
         return Path(self._machine.root + name)
+
+
+def _parse_record(content: bytes) -> tuple[int, str]:
+    mode, digest = content.decode().split()
+    return int(mode, 8), digest
 
 
 def _disable(name: str, mode: int) -> int:

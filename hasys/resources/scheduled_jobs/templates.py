@@ -60,7 +60,7 @@ for record in "$records"/*:*; do
     elif [ -e "$file" ]; then
         chmod "$(cut -d ' ' -f 1 "$record")" "$file"
     fi
-    rm "$record"
+    rm -f "$records/.${record##*/}.copy" "$record"
 done
 drop_ins=$(grep -ls "for the jobs of group $group\. " $units/*.d/zzz-hasys-jobs.conf) || :
 rm -f "$units/hasys-jobs-$group-logrotate.timer" "$units/hasys-jobs-$group-logrotate.service"

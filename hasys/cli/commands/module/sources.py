@@ -68,6 +68,6 @@ def _trusted_keys_file() -> Path:
 
 def _read_trusted_keys() -> tuple[str, ...]:
     try:
-        return tuple(line for line in _trusted_keys_file().read_text("utf-8").splitlines() if line)
+        return tuple(line for line in _trusted_keys_file().read_text("utf-8", "replace").splitlines() if line)
     except FileNotFoundError:
         return ()

@@ -45,6 +45,7 @@ from hasys.node.recovery.plan import (
     with_killed_programs,
 )
 from hasys.node.recovery.quorum_override import merge_local_guard_status
+from hasys.node.recovery.unfinished_restore import read_remedy
 from hasys.node.supervision.process_specs import member_roles
 from hasys.placement import replicated_data
 from hasys.reconciler.cluster import persistent_object_cache
@@ -53,7 +54,6 @@ from hasys.store.log.file_operations import LogDirectory
 from hasys.store.sites.generations import replay_log
 from hasys.store.survivor import Prospect
 from hasys.util import grpc_event_loop, systemd
-from hasys.util.files import read_or_empty
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
@@ -77,7 +77,7 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
             node=config.name,
             data_times=read_data_times(config),
             stopped_roles=[role for role in roles if not RoleLock(config.run_dir, role).is_held()],
-            restore_remedy=read_or_empty(config.restore_remedy_file).decode(),
+            restore_remedy=read_remedy(config),
         )
     try:
         situation = grpc_event_loop.run(_query_cluster(situation, context_path, config))

@@ -27,7 +27,7 @@ from hasys.node.protection.generated.unit_files import (
     save_origin,
 )
 from hasys.node.protection.programs import QUERY_TIMEOUT_SECONDS, show_unit, systemctl
-from hasys.util import commands, systemd
+from hasys.util import commands, records, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 from hasys.util.waiting import wait_until
 
@@ -118,7 +118,7 @@ def discard(unit: str) -> None:
 
 
 def _forget_origin(unit: str) -> None:
-    (ORIGIN_DIR / unit).unlink(missing_ok=True)
+    records.remove(ORIGIN_DIR / unit)
     with suppress(OSError):  # Another unit has a record.
         ORIGIN_DIR.rmdir()
 
