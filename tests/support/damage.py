@@ -35,6 +35,10 @@ class Outcome(Flag):
     """The removal is reported, and the reader continues without the file, which an administrator may remove."""
     REFUSED = auto()
     """Nothing is done with the content, and an error names the file and the way out."""
+    REJECTED = auto()
+    """The file still parses, but the other party verifies it at each use, and reports that it is wrong."""
+    REDONE = auto()
+    """The file only saved work. It is discarded, and the work is done again."""
 
 
 @dataclass(frozen=True)
@@ -112,6 +116,23 @@ def record_files(
         StoredFile(name, writers, partial(prepare, is_copy=False), repaired | of_file),
         StoredFile(f"{name} (copy)", writers, partial(prepare, is_copy=True), repaired | of_copy),
     ]
+
+
+def outcomes(default: Outcome, **others: Outcome) -> dict[Damage, Outcome]:
+    """Return the outcomes of a row. Each keyword is the name of a kind of damage in lower case."""
+    return {damage: others.get(damage.name.lower(), default) for damage in Damage}
+
+
+def is_refused(read: Callable[[], object], path: Path) -> bool:
+    """Return whether the reader raises an error, which must then name the file."""
+    try:
+        read()
+    except HasysError as error:
+        text = str(error)
+    else:
+        return False
+    assert path.name in text
+    return True
 
 
 def damaged_contents(damage: Damage, content: bytes, older: bytes | None) -> Iterator[tuple[str, bytes | None]]:

@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+import getpass
 import json
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, MagicMock, patch
 
 import anyio
+import pytest
 
 from hasys.comparison.group_records import GroupRecords
+from hasys.comparison.machine import Machine
+from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.scheduled_jobs import CONFFILE_DIR
 from hasys.model.two_node_replica_record import LocalRecord
 from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.drills.coordinator import DrillCoordinator
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.replicas.postgresql import two_node_record_file
 from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf_promotable import term_note
 from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql import unlogged_table_preservation as unlogged
+from hasys.resources.postgresql.backup.ownership import StanzaOwnership
+from hasys.resources.postgresql.configuration.sharing_state import SharingState, read_state, write_state
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.handover.state import Handover, read_handover, write_handover
 from hasys.resources.postgresql.restore.staging_area import (
@@ -29,14 +38,16 @@ from hasys.resources.postgresql.restore.staging_area import (
     RestorePhase,
     StagingArea,
 )
+from hasys.resources.postgresql.restore.stamp import read_stamp, write_stamp
 from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
+from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.restore.records import Copy, read_record, write_record
 from hasys.util import damage_notices, records, shutdown_record
 from hasys.util.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.v1 import api_pb2
 from tests.integration.damage.places import postgres_cluster
-from tests.support.damage import Damage, Outcome, Specimen, StoredFile, record_files
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files
 
 _REPLICA_RECORD = "data/replica-record.web.db.1.json"
 
@@ -130,6 +141,54 @@ def _write_term_note(root: Path, term: int) -> None:
     term_note.write(root / "data/promotable/1.term", f"promoted {term}")
 
 
+def _ownership(root: Path) -> StanzaOwnership:
+    return StanzaOwnership(postgres_cluster(root), "password", MagicMock())
+
+
+def _stopped_primary(root: Path) -> Any:
+    return SimpleNamespace(**vars(postgres_cluster(root)), version=15)
+
+
+def _hide_forks(root: Path, _: int) -> None:
+    cluster = _stopped_primary(root)
+    (cluster.data / "base/1").mkdir(parents=True, exist_ok=True)
+    (cluster.data / "base/1/7_init").touch()
+    control = SimpleNamespace(was_primary=True, is_clean_shutdown=True)
+    with patch.object(control_data, "read_control", lambda _: control), patch.object(unlogged, "restore_init_forks"):
+        unlogged.hide_init_forks(cluster)
+
+
+def _prepare_put_back(root: Path) -> Specimen:
+    (data := postgres_cluster(root).data).mkdir(parents=True)
+    control_data.record_put_back(postgres_cluster(root), 5)
+
+    def read() -> Outcome:
+        names = [file.name for file in data.iterdir()]
+        assert [control_data.precedes_put_back(names, timeline) for timeline in (5, 6)] == [True, False]
+        return Outcome.UNAFFECTED
+
+    return Specimen(data / "hasys_put_back.5", None, read)
+
+
+def _conffiles(root: Path) -> Conffiles:
+    return Conffiles(Machine(str(root)), pytest.fail)
+
+
+async def _list_clone(root: Path, version: int) -> None:
+    coordinator = MagicMock(_clone_list=root / "data/drill.json")
+    await DrillCoordinator._list_clones(coordinator, MagicMock(clones=[]), [f"/srv/{version}"])
+
+
+async def _remove_clones(root: Path) -> object:
+    """Return the request to the process that removes the clones."""
+    coordinator = MagicMock(_clone_list=root / "data/drill.json", _cgroup=AsyncMock())
+    coordinator._spawn.return_value.__aenter__.return_value.wait.return_value = 0
+    with patch.object(records, "remove"):
+        await DrillCoordinator.clean_up(coordinator)
+    return coordinator._spawn.call_args
+
+
+_POSTGRESQL = "resources/postgresql"
 _TERM_NOTE_WRITERS = ("resources/ocf_promotable/term_note.py:write",)
 FILES = [
     *record_files(
@@ -213,5 +272,49 @@ FILES = [
         _write_upgrade_marker,
         _read_upgrade_marker,
         Outcome.REFUSED,
+    ),
+    *record_files(
+        "postgresql/main/hasys.stanzas",
+        (f"{_POSTGRESQL}/backup/ownership.py:_write",),
+        lambda root, version: _ownership(root)._write({"/backup:db": {f"owner {version}"}}),
+        lambda root: _ownership(root)._read(),
+    ),
+    *record_files(
+        "postgresql/main/hasys_restored",
+        (f"{_POSTGRESQL}/restore/stamp.py:write_stamp",),
+        lambda root, n: write_stamp(postgres_cluster(root).data, DatabaseStamp("r", "s", n), getpass.getuser()),
+        lambda root: read_stamp(postgres_cluster(root).data),
+    ),
+    *record_files(
+        "postgresql/main.hasys-config",
+        (f"{_POSTGRESQL}/configuration/sharing_state.py:write_state",),
+        lambda root, version: write_state(postgres_cluster(root), "password", SharingState(outdated=str(version))),
+        lambda root: read_state(postgres_cluster(root), "password"),
+        Outcome.DROPPED,
+    ),
+    *record_files(
+        "postgresql/main.unlogged",
+        (f"{_POSTGRESQL}/unlogged_table_preservation.py:hide_init_forks",),
+        _hide_forks,
+        lambda root: unlogged.has_hidden_forks(_stopped_primary(root)),
+    ),
+    StoredFile(
+        "postgresql/main/hasys_put_back.5",
+        (f"{_POSTGRESQL}/control_data.py:record_put_back",),
+        _prepare_put_back,
+        outcomes(Outcome.UNAFFECTED),
+    ),
+    *record_files(
+        f"{CONFFILE_DIR[1:]}/cron.d:app",
+        ("resources/scheduled_jobs/conffiles.py:_write_record",),
+        lambda root, version: _conffiles(root)._write_record("/etc/cron.d/app", 0o644, str(version)),
+        lambda root: _conffiles(root)._read_record("/etc/cron.d/app"),
+    ),
+    *record_files(
+        "data/drill.json",
+        ("reconciler/drills/coordinator.py:_list_clones",),
+        lambda root, version: anyio.run(_list_clone, root, version),
+        lambda root: anyio.run(_remove_clones, root),
+        Outcome.DROPPED,
     ),
 ]

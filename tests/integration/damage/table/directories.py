@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
+from hasys.directories.clone import workspace
 from hasys.directories.control_protocol import Directory, Settings
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
@@ -25,7 +26,7 @@ from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.verification_file import VerificationFile
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.reconciler.replicas.directory.handover_markers import HandoverMarkers
-from tests.support.damage import Damage, Outcome, Specimen, StoredFile, record_files
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files
 from tests.support.directories.inline_loop import InlineLoop
 from tests.support.directories.manual_loop import ManualLoop
 
@@ -135,11 +136,31 @@ def _prepare_verification(root: Path) -> Specimen:
     def read() -> Outcome:
         """A verification that continues from an earlier state, or from none, only repeats some work."""
         with _open_directory(root) as fd:
-            state = replace(VerificationFile(fd, loop).state, verified_at=100)
-        assert state in (*states, VerificationState(100, {}, ()))
-        return Outcome.UNAFFECTED
+            file = VerificationFile(fd, loop)
+            assert replace(file.state, verified_at=100) in (*states, VerificationState(100, {}, ()))
+            file.store(file.state)
+            assert not VerificationFile(fd, loop).is_damaged
+        return Outcome.REPAIRED if file.is_damaged else Outcome.UNAFFECTED
 
     return Specimen(root / "compared", versions[0], read)
+
+
+def _prepare_clone(name: str, root: Path) -> Specimen:
+    def open_clone() -> workspace.Workspace:
+        with patch.object(workspace, "run_uncovered", lambda _, job: job()):  # The test need not run as root.
+            clone = workspace.Workspace(str(root), (), is_backup=True)
+        clone.index.start_walk()
+        with patch.object(workspace.fs_syscalls, "sync_file_system"):
+            clone.save()
+        for fd in (clone.source, clone._fd, clone._wanted, clone.files, clone.aside):
+            os.close(fd)
+        return clone
+
+    (root / ".hasys").mkdir()
+    open_clone()
+    older = (path := root / ".hasys/snapshot" / name).read_bytes()
+    open_clone()
+    return Specimen(path, older, lambda: Outcome.REDONE if open_clone().is_new else Outcome.UNAFFECTED)
 
 
 def _write_marker(root: Path, version: int) -> None:
@@ -150,10 +171,6 @@ def _write_marker(root: Path, version: int) -> None:
             opened.metadata_file.write(_METADATA, lambda: None)
     else:
         local_replica.mark_replica_unmanaged(root / "lib", root / "run", "shop", ())
-
-
-def _outcomes(default: Outcome, **others: Outcome) -> dict[Damage, Outcome]:
-    return {damage: others.get(damage.name.lower(), default) for damage in Damage}
 
 
 def _replica_file(name: str, writers: tuple[str, ...], expected: dict[Damage, Outcome]) -> StoredFile:
@@ -192,28 +209,30 @@ FILES = [
     _replica_file(
         "data/.hasys/lists",
         ("write_intent_log.py:__init__", "write_intent_log.py:_replace_with_compacted"),
-        _outcomes(_REPAIRED, flip=_REPAIRED_IF_USED, cut=_REPAIRED_IF_USED),
+        outcomes(_REPAIRED, flip=_REPAIRED_IF_USED, cut=_REPAIRED_IF_USED),
     ),
     _replica_file(
-        "data/.hasys/notes", ("metadata_file.py:__init__",), _outcomes(Outcome.REFUSED, flip=_REPAIRED_IF_USED)
+        "data/.hasys/notes",
+        ("metadata_file.py:__init__", "local_replica.py:_migrate_metadata"),
+        outcomes(Outcome.REFUSED, flip=_REPAIRED_IF_USED),
     ),
     # An older layout makes the next resync compare what the difference concerns, and an empty one everything.
     _replica_file(
         "data/.hasys/shape",
         ("layout.py:write_layout", "layout.py:invalidate_layout"),
-        _outcomes(_REPAIRED, cut=_REPAIRED_IF_USED, older=_UNAFFECTED),
+        outcomes(_REPAIRED, cut=_REPAIRED_IF_USED, older=_UNAFFECTED),
     ),
     _replica_file(
         "lib/directories/shop.serials",
         ("serial_file.py:store",),
-        _outcomes(_UNAFFECTED, flip=_REPAIRED, cut=_REPAIRED_IF_USED),
+        outcomes(_UNAFFECTED, flip=_REPAIRED, cut=_REPAIRED_IF_USED),
     ),
     *(
         StoredFile(
             f"replica/.hasys/{name}",
             _SPOOL_WRITERS,
             partial(_prepare_spool, name),
-            _outcomes(_REPAIRED, remove=_UNAFFECTED),
+            outcomes(_REPAIRED, remove=_UNAFFECTED),
         )
         for name in ("round", "round.sums")
     ),
@@ -221,6 +240,15 @@ FILES = [
         "replica/.hasys/compared",
         ("directories/storage/verification_file.py:_write",),
         _prepare_verification,
-        _outcomes(_UNAFFECTED),
+        outcomes(_UNAFFECTED, flip=_REPAIRED, cut=_REPAIRED_IF_USED),
+    ),
+    *(
+        StoredFile(
+            f"replica/.hasys/snapshot/{name}",
+            ("directories/clone/workspace.py:save", "directories/clone/index.py:__init__"),
+            partial(_prepare_clone, name),
+            outcomes(Outcome.REDONE),
+        )
+        for name in ("index", "complete")
     ),
 ]

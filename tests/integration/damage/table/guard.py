@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+from hasys.config.arbiter import NFS, ArbiterLocation
 from hasys.config.policy_mode import Mode, StepNumber
 from hasys.config.policy_mode_file import SavedMode
-from hasys.guard import crash_log, filtered_address_list_file, gateway, ownership_tokens, worker_thread
+from hasys.guard import arbiter_share, crash_log, filtered_address_list_file, gateway, ownership_tokens, worker_thread
+from hasys.guard.arbiter_storage import StorageSlot
 from hasys.guard.state_file import PersistentState, StateFile
-from tests.support.damage import Outcome, StoredFile, record_files
+from hasys.lease.arbiter_records import Record, Write
+from hasys.lease.disk_lock import ClaimBlock
+from tests.support.damage import Outcome, Specimen, StoredFile, is_refused, outcomes, record_files
 
 
 def _written_in_thread(
@@ -29,7 +36,42 @@ def _written_in_thread(
     )
 
 
+def _prepare_arbiter_file(root: Path) -> Specimen:
+    """A record that is older or zeroed is valid here. ``hasys.lease.arbiter_records`` notices the lost write."""
+    slot = StorageSlot(ArbiterLocation(NFS, str(root / "locks")), "cluster", "n1", "n2", root)
+    written = [Record(version, 0, False, ClaimBlock("n1", 3, version, 5.0, {})) for version in (1, 2)]
+
+    def use(action: Callable[[arbiter_share.Share], object]) -> object:
+        with (
+            patch.object(arbiter_share, "check_mount"),
+            patch.object(os, "O_DIRECT", 0),
+            closing(arbiter_share.Share(slot)) as share,
+        ):
+            return action(share)
+
+    with patch.object(arbiter_share, "check_mount"):
+        arbiter_share.create_file(slot)
+    use(lambda share: share.write(Write(written[0], 0, "")))
+    older = (path := root / "locks").read_bytes()
+    use(lambda share: share.write(Write(written[1], 1, "")))
+
+    def read() -> Outcome:
+        if is_refused(lambda: use(lambda share: share.read("n1")), path):
+            return Outcome.REFUSED
+        record = use(lambda share: share.read("n1")[0])
+        assert record in written
+        return Outcome.UNAFFECTED if record == written[1] else Outcome.REJECTED
+
+    return Specimen(path, older, read)
+
+
 FILES = [
+    StoredFile(
+        "share/locks",
+        ("guard/arbiter_share.py:create_file",),
+        _prepare_arbiter_file,
+        outcomes(Outcome.REFUSED, flip=Outcome.REFUSED | Outcome.UNAFFECTED, older=Outcome.REJECTED),
+    ),
     *_written_in_thread(
         "data/tokens",
         "guard/policy_source.py:provide",

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from hasys.config import Member
+from hasys.node.shared_witness import restore_detection
 from hasys.store import service_record
 from hasys.store.log.file_format import PairMark, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
@@ -21,7 +22,7 @@ from hasys.store.sites import generations
 from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
 from tests.integration.damage.places import node_config
-from tests.support.damage import Damage, Outcome, Specimen, StoredFile, record_files
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files
 
 
 def _flush(journal: Journal) -> None:
@@ -88,6 +89,18 @@ def _read_transition(root: Path) -> object:
         return generations._read_transition(directory)
 
 
+def _prepare_witness_stamp(root: Path) -> Specimen:
+    (root / JOURNAL_FILE).touch()
+    restore_detection.discard_restored_journal(root)
+
+    def read() -> Outcome:
+        is_discarded = restore_detection.discard_restored_journal(root)
+        assert (root / JOURNAL_FILE).exists() != is_discarded
+        return Outcome.REPAIRED if is_discarded else Outcome.UNAFFECTED
+
+    return Specimen(root / restore_detection.RECORD_FILE, b"1\n", read)
+
+
 _LOG_WRITERS = (
     "store/log/file_operations.py:create",
     "store/raft/journal.py:__call__",
@@ -100,6 +113,12 @@ _OUTCOMES = {
     PAIR_FILE: Outcome.UNAFFECTED,
 }
 FILES = [
+    StoredFile(
+        "data/stamp.ctime",
+        ("node/shared_witness/restore_detection.py:discard_restored_journal",),
+        _prepare_witness_stamp,
+        outcomes(Outcome.REPAIRED, cut=Outcome.REPAIRED | Outcome.UNAFFECTED, remove=Outcome.UNAFFECTED),
+    ),
     *(
         StoredFile(f"data/{name}", _LOG_WRITERS, partial(_prepare_log, name), dict.fromkeys(Damage, outcome))
         for name, outcome in _OUTCOMES.items()
