@@ -109,6 +109,7 @@ class Freezer:
         # The programs would rely on the locks that they are about to lose, so they must never serve again.
         self._deps.holder.begin_frozen_stop(group, self._deps.clock())
         frozen.fence_at = self._deps.clock() + LOCK_SEARCH_SECONDS
+        self._deps.log(f"resetting the connections of {group}: {frozen.reason}")
 
         def on_released(remaining_lock: str) -> None:
             if self._is_still_frozen(group, frozen):

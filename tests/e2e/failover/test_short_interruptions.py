@@ -26,13 +26,14 @@ SWITCH_REBOOT_SECONDS, STUN_SECONDS = 60.0, 2.0
 PORT_DELAY_SECONDS = 2.0
 """How much later than the others the Active's switch port comes up."""
 LOCK_SERVER = """
-import socket, sys
+import contextlib, socket, sys
 server = socket.create_server(("", 7001))
 while True:
     owner, (address, _) = server.accept()
     with open(sys.argv[1], "w") as file:
         file.write(address)
-    owner.recv(1)
+    with contextlib.suppress(ConnectionResetError):
+        owner.recv(1)
 """
 """Gives a lock to one connection at a time, and writes the address of its owner to a file."""
 LOCK_CLIENT = "import socket, sys; socket.create_connection((sys.argv[1], 7001)).recv(1)"
