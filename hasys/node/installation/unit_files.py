@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import re
+import shlex
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -45,6 +47,11 @@ def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path, on_w
                     path=path,
                 )
             )
+
+
+def runs_this_installation(unit: Path) -> bool:
+    """Return whether a unit file starts the Python of this process. Raises ``OSError``."""
+    return f"={shlex.quote(sys.executable).replace('%', '%%')} " in unit.read_text("utf-8")
 
 
 def _was_edited(text: str) -> bool:

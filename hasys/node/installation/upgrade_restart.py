@@ -184,7 +184,7 @@ def remove_all_services(unit_dir: Path, members: Sequence[InstalledMember], on_p
     for member in members:
         remove_service(member.config, on_progress, unit_dir)
     for unit in sorted(unit_dir.glob("hasys-*.service"), key=lambda path: len(path.name)):  # The main unit comes first.
-        if f"={sys.executable} " in unit.read_text("utf-8"):  # Its node.yaml is gone.
+        if unit_files.runs_this_installation(unit):  # Its node.yaml is gone.
             if systemd.is_running():
                 systemd.stop_and_disable(unit.name, [unit.name], systemd.TIMEOUT_SECONDS)
             unit.unlink()

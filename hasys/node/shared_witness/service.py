@@ -54,7 +54,7 @@ WantedBy=multi-user.target
 
 def is_installed(unit_dir: Path) -> bool:
     """Return whether the unit exists and runs this installation of hasys."""
-    return (unit_dir / UNIT).exists() and f"={sys.executable} " in (unit_dir / UNIT).read_text("utf-8")
+    return (unit_dir / UNIT).exists() and unit_files.runs_this_installation(unit_dir / UNIT)
 
 
 def write_unit(unit_dir: Path, on_warning: ProgressCallback) -> None:

@@ -72,8 +72,9 @@ def test_first_witness_stays_separate_and_second_one_is_shared(create: CreateWit
 
 
 def test_removing_a_shared_witness_leaves_the_others_and_the_last_one_removes_the_unit(
-    create: CreateWitness, tmp_path: Path
+    create: CreateWitness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("sys.executable", "/opt/내 프로그램/100%/bin/python")
     shop, mail = create("shop"), create("mail")
     for config in (shop, mail):
         installation.share(config, tmp_path, start=False, on_progress=ignore_progress, on_warning=ignore_progress)
