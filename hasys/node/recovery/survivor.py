@@ -120,7 +120,7 @@ def _find_fallback(config: NodeConfig, directory: LogDirectory) -> LogDirectory 
     with suppress(Refused):
         if generations.replay_log(directory, config)[0].cluster() is not None:
             return None
-    return generations.ArchivedLog(config.data_dir, suffix.decode())
+    return generations.ArchivedLog(config.data_dir, suffix.decode(errors="replace"))
 
 
 def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Journal, tuple[str, ...]]:
