@@ -77,7 +77,7 @@ def test_every_test_target_is_part_of_ci_or_make_test_all() -> None:
     documented = set(re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
     traced = subprocess.run(
         ["make", "--dry-run", "--always-make", "--trace", *CI_TARGETS, "test-all"],
-        cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C"}, capture_output=True, text=True, check=True,
+        cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8"}, capture_output=True, text=True, check=True,
     ).stdout  # fmt: skip
     run = set(re.findall(r"target '([a-z0-9-]+)'", traced)) | {"check"}  # The check target has only prerequisites.
     assert {"lint", "types", "layers", "proto-check"} <= run

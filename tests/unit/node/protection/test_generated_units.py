@@ -87,7 +87,7 @@ def test_disabled_line_keeps_the_script_valid_and_is_restored_after_edits(tmp_pa
 @pytest.fixture
 def program(tmp_path: Path) -> Iterator[Program]:
     argv = [sys.executable, "-c", "print(flush=True); input()", "--token", "hunter2", "%n $A\nUser=root", ";"]
-    environment = {"PASSWORD": "hunter2", "SSH_AUTH_SOCK": "/agent", "LC_ALL": "C"}
+    environment = {"PASSWORD": "hunter2", "SSH_AUTH_SOCK": "/agent", "LC_ALL": "C.UTF-8"}
     with subprocess.Popen(argv, cwd=tmp_path, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout
         child.stdout.readline()
@@ -101,7 +101,7 @@ def test_unit_keeps_the_command_but_not_its_secrets(program: Program, tmp_path: 
     assert shlex.split(unit.text.partition("ExecStart=")[2].splitlines()[0])[:2] == [sys.executable, "-c"]
     assert ' --token ${ARGUMENT_4} "%%n $$A\\x0aUser=root" ";"\n' in unit.text
     assert "hunter2" not in repr(unit)
-    assert unit.environment == {"PASSWORD": "hunter2", "ARGUMENT_4": "hunter2", "LC_ALL": "C"}
+    assert unit.environment == {"PASSWORD": "hunter2", "ARGUMENT_4": "hunter2", "LC_ALL": "C.UTF-8"}
 
 
 def test_only_other_processes_keep_a_directory_in_use(program: Program, tmp_path: Path) -> None:
