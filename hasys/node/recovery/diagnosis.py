@@ -128,6 +128,13 @@ def _describe(group: api.GroupView) -> str:
     return concat(text, ": ", reason) if (reason := get_prose(group, "reason")) else text
 
 
+def _describe_starting_resources(group: api.GroupView) -> Iterator[str]:
+    """Yield what the resources wait for. The group's own reason omits that, although only an operator may end it."""
+    for resource in group.resources:
+        if resource.state == "Starting" and resource.message:
+            yield concat(resource.name, ": ", get_prose(resource, "message"))
+
+
 def _describe_serving(group: str, node: str) -> str:
     return msg("recover.serving", "{group} is running on {node}", group=group, node=node)
 
@@ -293,7 +300,7 @@ class _Diagnosis:
             # The only voter of a pair grants nothing while a peer that had returned is lost again.
             peers = self._situation.unconfirmed if self._status.cluster.policy else ()
             if not any(map(self._propose_confirm_off, peers)) and not (peers and self._situation.probers):
-                plan.waits.append(_describe(group))
+                plan.waits += (_describe(group), *_describe_starting_resources(group))
         elif not self._propose_start(group):
             plan.obstacles.append(_describe(group))
 

@@ -326,6 +326,16 @@ def test_recovery_that_does_not_help_ends_with_the_cause(phase: str, error: type
         recover(lambda _: cluster(phase, "Retry:n1", why="disk full"))
 
 
+@pytest.mark.usefixtures("instant_waits")
+def test_start_that_does_not_end_names_the_resource_that_holds_it_up() -> None:
+    resources = [
+        {"name": "data", "state": "Starting", "message": "mount its disk"},
+        {"name": "app", "state": "Stopped", "message": "waiting for data"},
+    ]
+    with pytest.raises(TimedOut, match=r"data: mount its disk$"):
+        recover(lambda _: cluster("Starting", resources=resources))
+
+
 @pytest.mark.parametrize(
     ("also_answers_for", "groups"), [("192.0.2.12", ["web"]), ("192.0.2.1", []), ("192.0.2.11", [])]
 )
