@@ -27,6 +27,8 @@ from hasys.model.coded_messages import msg
 
 LOCK_SEARCH_SECONDS = 10.0
 """The time after which an unfinished search for locks on other servers counts as having found one."""
+PROBE_INTERVAL_SECONDS = 2.0
+"""The interval at which the servers of a frozen group's connections are tried while none answers."""
 AGENT_SECONDS, REQUEST_INTERVAL_SECONDS = 30.0, 0.25
 """The time in which the next agent must begin a stop that the guard requests, and the interval of that request."""
 
@@ -93,7 +95,7 @@ class Freezer:
                 if is_overdue:
                     frozen.fence_at = end_at
                 else:
-                    self._deps.loop.call_at(end_at, lambda: self._release_locks(group, frozen, cgroups))
+                    self._deps.loop.call_at(end_at, lambda: self._await_lock_server(group, frozen, cgroups))
 
         timer = self._deps.loop.call_at(
             now + LOCK_SEARCH_SECONDS, lambda: on_result(os.strerror(errno.ETIME), is_overdue=True)
@@ -101,6 +103,19 @@ class Freezer:
         directories = {entry.resource for entry in entries if isinstance(entry, FuseEntry)}  # They only replicate.
         cgroups = [e.path for e in entries if isinstance(e, CgroupEntry) and e.resource not in directories]
         self._deps.find_remote_lock(cgroups, on_result)
+
+    def _await_lock_server(self, group: str, frozen: FrozenGroup, cgroups: Collection[str]) -> None:
+        """Keep the connections until a server can learn of their end, because TCP never repeats a reset."""
+
+        def on_result(lock: str) -> None:
+            if lock:
+                self._release_locks(group, frozen, cgroups)
+            else:
+                retry_at = self._deps.clock() + PROBE_INTERVAL_SECONDS
+                self._deps.loop.call_at(retry_at, lambda: self._await_lock_server(group, frozen, cgroups))
+
+        if self._is_still_frozen(group, frozen):
+            self._deps.find_reachable_lock(cgroups, on_result)
 
     def _release_locks(self, group: str, frozen: FrozenGroup, cgroups: Collection[str]) -> None:
         """Reset the group's connections and have it stopped in order. Fence it if a lock may remain."""

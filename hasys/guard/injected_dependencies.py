@@ -113,6 +113,8 @@ class GuardDependencies:
     """Returns any problem of this node that does not affect the guard. Keep-alives report it."""
     find_remote_lock: Callable[[Collection[str], Callable[[str], None]], None] = lambda cgroups, on_done: on_done("")
     """Runs :func:`hasys.guard.remote_locks.find_remote_lock` for the processes of cgroups without blocking."""
+    find_reachable_lock: Callable[[Collection[str], Callable[[str], None]], None] = lambda cgroups, done: done("")
+    """The same for :func:`hasys.guard.remote_locks.find_reachable_lock`."""
     release_remote_locks: Callable[[Collection[str], Callable[[str], None]], None] = lambda cgroups, done: done("")
     """Resets the TCP connections of cgroups to other machines, and then works like :attr:`find_remote_lock`."""
     disk_probe: DiskProbe | None = None

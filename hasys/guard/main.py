@@ -47,7 +47,7 @@ from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import INET, NftElements
 from hasys.guard.policy_source import NodePolicySource, nonce
-from hasys.guard.remote_locks import find_remote_lock
+from hasys.guard.remote_locks import find_reachable_lock, find_remote_lock
 from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.socket_server import SocketServer
@@ -202,6 +202,9 @@ class GuardProcess:
             read_service_report=lambda: ServiceReport.read(config.run_dir),
             kill_store=self._kill_store,
             find_remote_lock=lambda cgroups, on_done: locks.submit(partial(self._find_remote_lock, cgroups), on_done),
+            find_reachable_lock=lambda cgroups, on_done: locks.submit(
+                partial(self._find_remote_lock, cgroups, only_reachable=True), on_done
+            ),
             release_remote_locks=lambda cgroups, on_done: locks.submit(partial(self._release_locks, cgroups), on_done),
             reset_machine=emergency_reset.reset_machine if _may_reset(config) else None,
             agent_restart_announced_at=lambda: agent_restart.announced_at(config.run_dir),
@@ -215,10 +218,11 @@ class GuardProcess:
         source.provide(deps, config)
         return deps
 
-    def _find_remote_lock(self, cgroups: Collection[str]) -> str:
+    def _find_remote_lock(self, cgroups: Collection[str], *, only_reachable: bool = False) -> str:
         """Ignore connections to members, because a node that reaches one soon learns of a failover."""
         members = [*self.sockets.store_addresses(), *(a for member in self.config.members for a in member.addresses)]
-        return find_remote_lock((pid for path in cgroups for pid in cgroup.processes(path)), members)
+        find = find_reachable_lock if only_reachable else find_remote_lock
+        return find((pid for path in cgroups for pid in cgroup.processes(path)), members)
 
     def _release_locks(self, cgroups: Collection[str]) -> str:
         reset_connections(cgroups)

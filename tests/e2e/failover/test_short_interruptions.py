@@ -103,7 +103,8 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         yield Site(cluster, arbiter)
 
 
-def test_cut_off_program_releases_its_lock_on_another_server() -> None:
+@pytest.mark.parametrize("is_unplugged", [False, True])
+def test_cut_off_program_releases_its_lock_on_another_server(is_unplugged: bool) -> None:
     with lab_or_skip() as lab:
         cluster, owner = Cluster(lab), lab.record.data / "owner"
         owner.touch()
@@ -117,6 +118,10 @@ def test_cut_off_program_releases_its_lock_on_another_server() -> None:
         (standby,) = set(cluster.nodes) - {active}
         until(lambda: owner.read_text() == cluster.machine(active).address(), WAIT_SECONDS, "the first lock")
         lab.partition([active], [standby, "w"])
+        if is_unplugged:
+            cluster.machine(active).cable(False)
+            until(lambda: cluster.machine(standby).run("ss", "-Htn", "dport = 7001"), WAIT_SECONDS, "the failover")
+            cluster.machine(active).cable(True)
         until(lambda: owner.read_text() == cluster.machine(standby).address(), 30, "the new Active to get the lock")
         assert lab.client.address() in cluster.machine(active).log.read_text()
 

@@ -251,11 +251,9 @@ def test_group_with_a_connection_to_another_server_saves_its_state() -> None:
             server.readline()
             site.cluster.wait_redundant("web", WAIT_SECONDS)
             (first.root / "run/loaded").unlink()
-            for name in ("n1", "n2"):
-                site.cluster.machine(name).drop()
-            until(lambda: has_message(first.tail(), "frozen_stop.done"), WAIT_SECONDS, "the stop", every=1)
-        assert has_message(first.tail(), "guard_freeze.remote_lock", output=client.address())
-        site.lab.heal()
+            site.cut_off("n1", "n2")
+            site.shut_down("n1", "n2")
+        site.boot("n1", "n2")
         assert site.wait_for_start(site.cluster.wait_running("web", timeout=WAIT_SECONDS)) == ["isolated"]
 
 

@@ -159,7 +159,7 @@ def test_group_without_replicated_data_is_frozen_only_briefly_after_a_stall(stal
 def test_lock_that_cannot_be_released_allows_only_the_brief_freeze_after_a_stall(server, stall, expected) -> None:
     harness, states = serving(), []
     deps = harness.guard.deps
-    deps.find_remote_lock = deps.release_remote_locks = lambda cgroups, on_done: on_done(server)
+    deps.find_remote_lock = deps.find_reachable_lock = deps.release_remote_locks = lambda _, on_done: on_done(server)
     harness.loop.time += stall
     for seconds in (2, 11):
         pass_time(harness, seconds)
@@ -171,6 +171,7 @@ def test_lock_that_cannot_be_released_allows_only_the_brief_freeze_after_a_stall
 def test_group_with_a_connection_is_stopped_in_order_and_never_serves_again(has_agent: bool) -> None:
     harness, released = serving(), []
     harness.guard.deps.find_remote_lock = lambda cgroups, on_done: on_done("192.0.2.9")
+    harness.guard.deps.find_reachable_lock = harness.guard.deps.find_remote_lock
     harness.guard.deps.release_remote_locks = lambda cgroups, on_done: (released.extend(cgroups), on_done(""))
     pass_time(harness)
     harness.grant(LONG, web=(1, 7))
@@ -181,6 +182,21 @@ def test_group_with_a_connection_is_stopped_in_order_and_never_serves_again(has_
     harness.pushed.clear()
     pass_time(harness, int(AGENT_SECONDS) + 1)
     assert (APP.path in harness.machine.existing, bool(harness.events("stop"))) == (has_agent, not has_agent)
+
+
+@pytest.mark.parametrize("server_returns_first", [True, False])
+def test_connections_are_kept_while_their_server_cannot_be_reached(server_returns_first: bool) -> None:
+    harness, reachable, released = serving(), [], []
+    harness.guard.deps.find_remote_lock = lambda cgroups, on_done: on_done("192.0.2.9")
+    harness.guard.deps.find_reachable_lock = lambda cgroups, on_done: on_done("".join(reachable))
+    harness.guard.deps.release_remote_locks = lambda cgroups, on_done: (released.extend(cgroups), on_done(""))
+    pass_time(harness, 60)
+    assert (state_of(harness), released) == ("frozen", [])
+    reachable.append("192.0.2.9")
+    if server_returns_first:
+        pass_time(harness, 3)
+    harness.grant(LONG, web=(1, 7))
+    assert (state_of(harness) == "frozen", bool(released)) == (server_returns_first, server_returns_first)
 
 
 def test_lock_that_is_found_after_the_thaw_stops_nothing() -> None:
