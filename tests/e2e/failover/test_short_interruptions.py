@@ -123,7 +123,8 @@ def test_cut_off_program_releases_its_lock_on_another_server(is_unplugged: bool)
             until(lambda: cluster.machine(standby).run("ss", "-Htn", "dport = 7001"), WAIT_SECONDS, "the failover")
             cluster.machine(active).cable(True)
         until(lambda: owner.read_text() == cluster.machine(standby).address(), 30, "the new Active to get the lock")
-        assert lab.client.address() in cluster.machine(active).log.read_text()
+        if not is_unplugged:  # Otherwise the node may learn of the failover first, which also ends the connection.
+            assert lab.client.address() in cluster.machine(active).log.read_text()
 
 
 def test_switch_reboot_restarts_nothing(site: Site) -> None:
