@@ -26,8 +26,8 @@ from tests.proofs import proves
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.anyio, proves("D2")]
-DIRECTORIES = {"data_dir": Path("/dev/null/data"), "run_dir": Path("/dev/null/run")}
-"""Nothing can be written there."""
+LOCAL = {"data_dir": Path("/dev/null/data"), "run_dir": Path("/dev/null/run"), "shutdown_boot_id": ""}
+"""Nothing can be written to these directories."""
 
 
 class UnresponsiveWorker:
@@ -42,9 +42,7 @@ class UnresponsiveWorker:
 
 @pytest.mark.parametrize(("replicas", "is_killed"), [(1, False), (2, False), (1, True)])
 async def test_hung_worker_is_abandoned_only_if_killed_or_another_replica_exists(monkeypatch, replicas, is_killed):
-    context = SimpleNamespace(
-        local=SimpleNamespace(can_take_over=False, **DIRECTORIES), base_cgroup=Cgroup(Path("unused"))
-    )
+    context = SimpleNamespace(local=SimpleNamespace(can_take_over=False, **LOCAL), base_cgroup=Cgroup(Path("unused")))
     supervisor = WorkerSupervisor(context, "shop")
     monkeypatch.setattr(Cgroup, "is_alive", lambda _: not is_killed)
     monkeypatch.setattr(supervisor, "directories", list)
@@ -71,7 +69,7 @@ async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatc
     reporter = SimpleNamespace(set_replica_status=lambda ref, status, since: reports.append(status.state))
     supervisor = WorkerSupervisor(
         SimpleNamespace(
-            local=SimpleNamespace(can_take_over=False, **DIRECTORIES), reporter=reporter, cache=SimpleNamespace(level=1)
+            local=SimpleNamespace(can_take_over=False, **LOCAL), reporter=reporter, cache=SimpleNamespace(level=1)
         ),
         "shop",
     )
@@ -99,7 +97,7 @@ class SlowWorker(UnresponsiveWorker):
 async def supervisor(monkeypatch):
     """Return a supervisor that is connected to the worker of a secondary replica."""
     context = SimpleNamespace(
-        local=SimpleNamespace(can_take_over=False, is_two_node=False, node="n1", **DIRECTORIES),
+        local=SimpleNamespace(can_take_over=False, is_two_node=False, node="n1", **LOCAL),
         cache=SimpleNamespace(groups={}, nodes={}),
         has_won_takeover=lambda group: False,
         is_overridden=lambda group: False,
@@ -112,6 +110,27 @@ async def supervisor(monkeypatch):
     created._connection, created._sent_settings = SlowWorker(), settings
     created.state = control_protocol.State(Role.RECEIVING)
     return created
+
+
+async def test_report_is_repeated_until_the_store_has_it(monkeypatch, supervisor):
+    """A survivor that yields gets a store that knows only its replica from before the split."""
+    context, reports = supervisor._context, []
+    directory = pb.ReplicatedDirectory(status={"copies": {"n1": {"directory": {"life": "before the split"}}}})
+
+    def report(ref, status, since):
+        reports.append(status.directory.life)
+        if len(reports) == 2:
+            directory.status.copies["n1"].CopyFrom(status)
+
+    context.local.can_take_over, context.reporter = True, SimpleNamespace(set_replica_status=report)
+    context.cache.groups["shop"] = pb.Group(
+        status={"assignment": {"node": "n2", "epoch": 3}, "directories": {"epoch": 3}}
+    )
+    monkeypatch.setattr(supervisor, "directories", lambda: [directory])
+    supervisor._last_report = 0.0, pb.CopyStatus(directory={"life": "now"})
+    with anyio.fail_after(10 * RETRY_SECONDS):
+        await supervisor._repeat_report()
+    assert reports == ["now", "now"]
 
 
 async def test_new_directory_is_in_the_disk_cache_before_its_worker_starts(monkeypatch, supervisor):
@@ -271,13 +290,14 @@ async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_
     group.status.directories.members["n2"], group.status.directories.epoch = "life", 1
     async with anyio.create_task_group() as tasks:
         context = SimpleNamespace(
-            local=SimpleNamespace(can_take_over=True, node="n2", **DIRECTORIES),
+            local=SimpleNamespace(can_take_over=True, node="n2", **LOCAL),
             cache=SimpleNamespace(groups={"shop": group}, level=1),
             reporter=SimpleNamespace(set_replica_status=lambda *report: reports.append(str(report))),
             tasks=tasks,
         )
         supervisor = WorkerSupervisor(context, "shop")
-        monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory()])
+        directory = pb.ReplicatedDirectory(status={"copies": {"n2": {"directory": {"life": "life"}}}})
+        monkeypatch.setattr(supervisor, "directories", lambda: [directory])
         supervisor.state, supervisor._is_held_stopped = control_protocol.State(Role.RECEIVING, "life"), True
         supervisor._notify_and_report_status()
         supervisor.ensure_running()

@@ -336,10 +336,13 @@ class WorkerSupervisor:
             self._context.tasks.start_soon(self._send_settings)
 
     def _is_report_awaited(self) -> bool:
-        """Return whether the other of two nodes is due to become the primary, which needs a current report."""
+        """Return whether the other of two nodes may need a current report to become the primary."""
         local, group = self._context.local, self._context.cache.groups.get(self.group)
         if not local.can_take_over or group is None or not self.directories():
             return False
+        stored = (directory.status.copies.get(local.node, pb.CopyStatus()) for directory in self.directories())
+        if (last := self._last_report[1]) and last.directory.life not in (each.directory.life for each in stored):
+            return True  # A survivor that has yielded has reported only to its own store.
         assignment, record = group.status.assignment, group.status.directories
         is_due = assignment.node not in ("", local.node) and record.epoch < assignment.epoch
         return is_due and not assignment.stopped and local.node in record.members
