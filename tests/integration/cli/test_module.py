@@ -313,7 +313,13 @@ def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
     assert sorted(servers.steps[:2]) == ["check n1", "check n2"]
     assert servers.steps[2:5] == ["used n2", "used n1", "try the objects"]
     assert sorted(servers.steps[5:7]) == ["make n1", "make n2"]
-    assert servers.steps[7:] == ["first n2", "stage_part n2", "stage_part n2", "commit n2", "apply the objects"]
+    assert servers.steps[7:] == [
+        "first n2",
+        *["stage_part n2"] * 2,
+        "try the objects",
+        "commit n2",
+        "apply the objects",
+    ]
     assert has_message(result.output, "progress.amount")
     assert server_commands[-1] == ("n1", "systemctl disable --now mariadb.service")
     volume = servers.objects[Ref("ReplicatedVolume", "mariadb", "mariadb-data")].replicated_volume

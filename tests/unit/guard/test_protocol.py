@@ -72,6 +72,7 @@ requests = st.one_of(
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),
     lambda v: st.lists(v) | st.dictionaries(st.text(), v),
+    max_leaves=10,
 )
 fields = st.sampled_from(
     [

@@ -143,7 +143,7 @@ async def test_retry_of_never_mounted_directory_leaves_other_applications_runnin
 
 
 def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: control_protocol.State) -> WorkerSupervisor:
-    local = SimpleNamespace(can_take_over=False, is_two_node=False, node=NODE, **DIRECTORIES)
+    local = SimpleNamespace(can_take_over=False, is_two_node=False, node=NODE, shutdown_boot_id="", **DIRECTORIES)
     context: Any = SimpleNamespace(
         local=local, cache=ObjectCache(), has_won_takeover=lambda _: False, is_overridden=lambda _: False
     )

@@ -18,9 +18,9 @@ OCCURRENCES = {
     # A step of a failover, or its late report. The group and the node have their own all-clear.
     "AsynchronousFailover", "FenceConfirmed", "FenceStarted", "Fenced", "FileSystemStopped", "GuardFenced",
     "NodeFenced", "NodeFencedItself", "NodeNotRebooted", "NodeRebooting", "NodeWentDown", "OathAdopted", "OathEnded",
-    "SplitBrain", "StopOverdue",
+    "RecoveryContested", "SplitBrain", "StopOverdue",
     # One attempt has failed.
-    "AdoptionAbandoned", "AgentCommandRefused", "ConfigFileRefused",
+    "AdoptionAbandoned", "AgentCommandRefused", "CommandInterrupted", "ConfigFileRefused",
     "JobInterrupted", "MajorUpgradeFailed", "MigrationFailed",
     "MoveTurnedBack", "OperationFailed", "PoolerPauseTimedOut", "RestoreAbandoned", "RoleCommandFailed", "StopFailed",
     "RestoreFailed", "UndoFailed",
