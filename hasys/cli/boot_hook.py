@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 from hasys.config.node_yaml_parser import load
+from hasys.config.state import records
 from hasys.model.errors import HasysError
 from hasys.reconciler.replicas.directory import boot_views
-from hasys.util import records
 from hasys.v1 import api_pb2
 
 

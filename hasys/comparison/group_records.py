@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from hasys.util import dataclass_json, records
+from hasys.config.state import records
+from hasys.util import dataclass_json
 
 log = logging.getLogger(__name__)
 

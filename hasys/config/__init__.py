@@ -326,7 +326,7 @@ class NodeConfig:
 
     @property
     def quarantine_index_dir(self) -> Path:
-        """The directory that lists this node's quarantined data (:mod:`hasys.util.quarantine`)."""
+        """The directory that lists this node's quarantined data (:mod:`hasys.config.state.quarantine`)."""
         return self.data_dir / "quarantine"
 
     @property

@@ -9,10 +9,10 @@ from typing import Any
 
 from hasys.config import Member
 from hasys.config.policy_mode import SETTING_KEYS, STAGES, TOKENS, Mode, StepNumber
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
-from hasys.util import records
 from hasys.util.files import ensure_private_directory
 
 

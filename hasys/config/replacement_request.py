@@ -8,9 +8,9 @@ from __future__ import annotations
 import json
 
 from hasys.config import Member, NodeConfig
+from hasys.config.state import records
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
-from hasys.util import records
 from hasys.util.certificate_validity import read_key_generation
 
 REQUEST_FILE = "peer-replacement"

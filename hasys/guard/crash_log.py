@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from hasys.config.state import records
 from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
@@ -23,7 +24,6 @@ from hasys.guard.state_file import PersistentState
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.util import records
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write of the crash log is retried."""

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.guard import json_fields
 from hasys.guard.fence_plan_entries import Address, parse_address
 from hasys.guard.state_file import MAX_FILE_BYTES
 from hasys.guard.worker_thread import FileWriter
-from hasys.util import records
 
 
 def load(path: Path) -> frozenset[Address]:

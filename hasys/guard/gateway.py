@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from hasys.config.state import records
 from hasys.guard.event_loop import EventLoop, Timer
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.guard.router_link import RouterLink
@@ -26,7 +27,6 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.gateway_limits import MAX_GROUPS
 from hasys.model.value_class import value_class
-from hasys.util import records
 from hasys.util.files import sync_directory
 
 RECORDS_FILE = "gateway"

@@ -11,11 +11,11 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.replacement_request import Replacement
+from hasys.config.state import records
 from hasys.guard.core import Guard
 from hasys.linux import cgroup
 from hasys.model import key_generation
 from hasys.model.errors import ConfigRefused
-from hasys.util import records
 from hasys.util.certificate_validity import read_key_generation
 
 CHECK_INTERVAL_SECONDS = 0.5

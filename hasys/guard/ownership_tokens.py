@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.json_fields import is_bounded_integer
 from hasys.guard.state import GuardState
@@ -23,7 +24,6 @@ from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import TokenAcquired, TokenDropped
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util import records
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write is retried."""

@@ -9,6 +9,7 @@ from typing import Any
 
 from hasys.config import GATEWAY, NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.config.state import records
 from hasys.guard import arbiter_worker, gateway, worker_thread
 from hasys.guard.arp_ndp_address_probe import KernelAddressProber
 from hasys.guard.event_loop import EventLoop
@@ -23,7 +24,6 @@ from hasys.lease.wire import parse_secret
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util import records
 
 _REMOVE: Mapping[str, Any] = {}
 """The content, compared by identity, that makes the writer of the sole-owner records remove its file."""

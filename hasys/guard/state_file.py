@@ -13,6 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from hasys.config.state import records
 from hasys.guard import json_fields, protocol, undelivered_reports
 from hasys.guard.fence_plan_entries import (
     Address,
@@ -30,7 +31,6 @@ from hasys.lease.holder_state import QuorumOverride, with_released_epoch
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
-from hasys.util import records
 from hasys.util.files import ensure_private_directory
 
 MAX_FILE_BYTES = 16 * 1024 * 1024

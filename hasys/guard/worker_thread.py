@@ -12,9 +12,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Generic, TypeAlias, TypeVar
 
+from hasys.config.state import records
 from hasys.guard.event_loop import EventLoop
 from hasys.model.errors import Refused
-from hasys.util import records
 from hasys.util.files import ensure_private_directory
 
 RequestT = TypeVar("RequestT")

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import sqlalchemy as sa
 
+from hasys.config.state import damage_notices
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.database.settings import read_setting, write_setting
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Unavailable
-from hasys.util import damage_notices
 
 POLL_SECONDS = 30.0
 _KEY_SETTING = "key.digest"

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.config.state import records
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.portable import IS_WINDOWS, needs_linux
-from hasys.util import records
 from hasys.util.role_lock import RoleLock
 
 _ROLES_NEEDING_ADDRESS = ("store", "agent")

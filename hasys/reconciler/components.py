@@ -15,6 +15,7 @@ from hasys.api.schema.node_steps.base import (
 )
 from hasys.config import TAKEOVER_POLICIES, TIEBREAKER_POLICIES, NodeConfig
 from hasys.config.client_server_list import ClientServerListUpdater
+from hasys.config.state.quarantine import Quarantine
 from hasys.guard import client as guard_client
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
@@ -53,7 +54,6 @@ from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files
 from hasys.util.cancellation import run_until_cancelled
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import monitors_pb2 as mpb
 
 

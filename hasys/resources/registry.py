@@ -8,6 +8,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 from hasys.api.schema.kinds import Resource, resource_kind
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
 from hasys.resources.adoption_records import RuntimeRecords
@@ -19,7 +20,6 @@ from hasys.resources.kind_registration import Implementation, NodeServices
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 
 _IMPLEMENTATION_PATHS = {

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hasys.config.state.quarantine import Quarantine, QuarantineEntry
 from hasys.model.quarantined_data import EntrySummary
 from hasys.restore.records import Copy, list_kept, read_record
-from hasys.util.quarantine import Quarantine, QuarantineEntry
 
 
 def summarize_entries(quarantine: Quarantine, group: str, state_dir: str) -> list[EntrySummary]:

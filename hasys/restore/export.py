@@ -7,13 +7,13 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.config.state.quarantine import has_space
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.linux.syscalls import call_libc
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.restore.objects import opened
-from hasys.util.quarantine import has_space
 
 _PARTIAL = ".hasys-incomplete"
 

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from hasys.config.state import records
+from hasys.config.state.quarantine import Quarantine
 from hasys.directories.control_protocol import Directory
 from hasys.model.data_restore import Source
-from hasys.util import dataclass_json, records
-from hasys.util.quarantine import Quarantine
+from hasys.util import dataclass_json
 
 _Record = TypeVar("_Record")
 STATE_DIR = "restores"

@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
+from hasys.config.state.quarantine import Origin, Quarantine, has_space
 from hasys.directories.clone.location import remove_backup_clone
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import METADATA_DIR, RESTORE_MARKER
@@ -33,7 +34,6 @@ from hasys.restore.objects import opened
 from hasys.restore.records import STAGED, Copy, Layout, Tree, list_kept, read_record, write_record
 from hasys.util.altered_names import note_restore
 from hasys.util.files import sync_directory
-from hasys.util.quarantine import Origin, Quarantine, has_space
 from hasys.util.waiting import Attempts
 
 _STAGED_DIR, _PARTIAL_DIR, _KEPT_PREFIX = "restore-staged", "restore-previous", "kept-restore-"

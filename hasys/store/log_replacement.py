@@ -15,6 +15,7 @@ from itertools import count
 
 from hasys.config import Member, NodeConfig
 from hasys.config.replacement_request import REQUEST_FILE
+from hasys.config.state import records
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.store import backup_restore
@@ -23,7 +24,6 @@ from hasys.store.log.file_format import CorruptData
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.sites import generations
-from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2
 

@@ -25,6 +25,7 @@ from hasys.api.server.what_if_service import WhatIfService
 from hasys.config import ARBITER, GATEWAY, NodeConfig, reloading
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.config.identity import check_identity
+from hasys.config.state import records
 from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX, KeepAlive
 from hasys.linux import memory_lock
@@ -59,7 +60,6 @@ from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.store.witness_disk import WitnessDisk
 from hasys.store.witness_jobs import WitnessJobRunner
-from hasys.util import records
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.waiting import Attempts

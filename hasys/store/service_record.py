@@ -18,6 +18,7 @@ from typing import NamedTuple, Protocol
 
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import Member, NodeConfig
+from hasys.config.state import records
 from hasys.conversion.placement_input import group_of
 from hasys.lease.assignments import Assignments
 from hasys.lease.wire import KeepAlive
@@ -28,7 +29,7 @@ from hasys.store.interfaces import ServiceClaim
 from hasys.store.raft.awaited_survivor_file import identify_boot
 from hasys.store.raft.competing_survivors import list_held_groups
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
-from hasys.util import dataclass_json, group_state_files, records
+from hasys.util import dataclass_json, group_state_files
 from hasys.util.group_state_files import GroupState
 from hasys.util.waiting import Attempts
 

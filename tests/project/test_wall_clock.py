@@ -105,7 +105,7 @@ ALLOWED_READERS = {
     "store/migration_backup.py": "whether the states that an operator supplies are recent",
     "store/etcd/raft_log_retirement.py": "the name of a retired log",
     "store/etcd/maintenance_warnings.py": "the remaining validity of a certificate",
-    "util/quarantine.py": "the time and the name of an entry, for display",
+    "config/state/quarantine.py": "the time and the name of an entry, for display",
     "node/creation/etcd_settings.py": "whether a certificate has expired",
 }
 

@@ -38,7 +38,7 @@ IMPORTED_LATER = ("hasys.node.witness_job_step", "hasys.manager.protection.activ
 """The modules that these programs start as a process, or import inside a function."""
 LINUX_FUNCTIONS = {
     "hasys.linux": "callers reach these functions through hasys.portable, or only under systemd",
-    "hasys.util.rolling_plan": "there is a lock file only on a machine that runs 'hasys rolling'",
+    "hasys.config.state.rolling_plan": "there is a lock file only on a machine that runs 'hasys rolling'",
 }
 """The packages and modules in whose functions POSIX names are allowed."""
 POSIX_NAME = re.compile(

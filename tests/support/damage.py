@@ -8,8 +8,8 @@ from enum import Enum, Flag, auto
 from functools import partial
 from pathlib import Path
 
+from hasys.config.state import damage_notices, records
 from hasys.model.errors import HasysError
-from hasys.util import damage_notices, records
 
 MAX_POSITIONS = 16
 """The number of places at which a file is flipped or cut. They are spread evenly, and include both ends."""
@@ -73,7 +73,7 @@ def record_files(
     load: Callable[[Path], object],
     removal: Outcome = Outcome.REPAIRED,
 ) -> list[StoredFile]:
-    """Return the rows of a record (:mod:`hasys.util.records`) and of its copy.
+    """Return the rows of a record (:mod:`hasys.config.state.records`) and of its copy.
 
     ``name`` is a pattern for its path. ``write`` stores version 1 or 2 below a directory, and ``load`` reads it there.
     """

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from hasys.comparison.machine import Machine
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.scheduled_jobs import JobPlan, JobScope
 from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs.job_files import JobFiles
-from hasys.util.quarantine import Quarantine
 
 GATE = "/etc/hasys-jobs/shop/gate || exit 0; "
 SHOP = JobScope(

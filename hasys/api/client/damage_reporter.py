@@ -8,9 +8,9 @@ from typing import Any
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
+from hasys.config.state import damage_notices
+from hasys.config.state.damage_notices import Consequence, Notice
 from hasys.model import event_catalog
-from hasys.util import damage_notices
-from hasys.util.damage_notices import Consequence, Notice
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -6,9 +6,9 @@ from contextlib import suppress
 
 from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
+from hasys.config.state.rolling_plan import PlanFile
 from hasys.model.errors import Refused
 from hasys.util.certificate_validity import read_validity
-from hasys.util.rolling_plan import PlanFile
 from hasys.v1 import api_pb2 as api
 
 

@@ -13,10 +13,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.config.state import records
 from hasys.model.output_decoding import decode_output
 from hasys.model.task_states import EXPIRED, INTERRUPTED, RUNNING, UNFINISHED, WAITING
 from hasys.portable import files as portable_files
-from hasys.util import records
 from hasys.util.files import create_and_sync_file, ensure_private_directory, read_end, sync_directory
 from hasys.v1 import api_pb2 as api
 

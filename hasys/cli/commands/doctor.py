@@ -13,6 +13,7 @@ from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.config.state.quarantine import Quarantine
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.model import key_generation
 from hasys.model.coded_messages import msg
@@ -50,7 +51,6 @@ from hasys.node.doctor.short_lease import check_short_lease
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.node.shared_witness.registry import Registry
-from hasys.util.quarantine import Quarantine
 
 _STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("warning", "yellow"), BAD: ("BAD", "bold red")}
 _CHECK_LABELS = {"ways to others": "connectivity", "authority": "CA certificate"}

@@ -15,12 +15,13 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.config.editable_keys import advise_same_settings
 from hasys.config.replacement_request import REQUEST_FILE
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.node.membership import peer_replacement
 from hasys.node.membership.new_member import NewMember
 from hasys.node.membership.peer_replacement import ReplacementPlan
-from hasys.util import grpc_event_loop, records
+from hasys.util import grpc_event_loop
 from hasys.util.waiting import Attempts
 from hasys.workflows.membership.replacement import POLL_SECONDS, finish_reinstallation
 

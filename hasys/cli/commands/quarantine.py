@@ -19,11 +19,11 @@ from rich.text import Text
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
+from hasys.config.state.quarantine import QuarantineEntry, disk_usage
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.log_format import escape_unprintable
 from hasys.node.recovery.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
-from hasys.util.quarantine import QuarantineEntry, disk_usage
 
 COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"
 """The states of an entry. The data of a missing entry was removed by hand, or its disk is not mounted."""

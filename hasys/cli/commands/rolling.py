@@ -17,11 +17,11 @@ from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.cli.renamed_options import renamed_option
+from hasys.config.state.rolling_plan import PlanFile, RollingPlan, RunInProgress
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.node.installation import rolling_resume_unit
 from hasys.node.membership.machine_verification import filter_local_addresses
-from hasys.util.rolling_plan import PlanFile, RollingPlan, RunInProgress
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.rolling import plan as plans
 from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner

@@ -7,6 +7,7 @@ from dataclasses import replace
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.menu.repairs import Situation
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import Quarantine
 from hasys.linux import procfs
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
@@ -14,7 +15,6 @@ from hasys.model.placement_records import Phase
 from hasys.node.recovery.quorum_override import fetch_overridden_groups, merge_local_guard_status
 from hasys.node.supervision.process_specs import member_roles
 from hasys.reconciler.cluster import persistent_object_cache
-from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 

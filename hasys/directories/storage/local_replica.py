@@ -10,6 +10,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
+from hasys.config.state import records
+from hasys.config.state.records import IfRemoved
 from hasys.directories.control_protocol import Directory, Settings
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import RESERVED_NAMES, Tree
@@ -34,9 +36,8 @@ from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
-from hasys.util.records import IfRemoved
 
 MAX_SPOOL_BYTES = 10 << 30
 """The maximum size of an outgoing spool. Changes that do not fit are sent directly."""

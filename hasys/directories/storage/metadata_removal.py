@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.directories.clone import location as clones
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import METADATA_DIR
@@ -17,7 +18,6 @@ from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util.files import sync_directory
-from hasys.util.quarantine import Origin, Quarantine
 
 _DATA_PREFIXES = ("kept-", "whole-", "aside")
 """The entries that hold the user's files: the backups of resyncs, and the files that an unfinished resync displaced."""

@@ -10,6 +10,7 @@ import os
 from contextlib import ExitStack
 from pathlib import Path
 
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.directories.control_protocol import Settings
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage import layout, standby_read_only_mount
@@ -17,7 +18,6 @@ from hasys.directories.storage.local_replica import incarnation_tracker_for, rem
 from hasys.directories.storage.metadata_file import read_stored_metadata
 from hasys.model.coded_messages import msg
 from hasys.util.files import sync_directory
-from hasys.util.quarantine import Origin, Quarantine
 
 _REASON = msg("replica_rebuild.metadata_reason", "a rebuild replaced the unusable metadata of the replica")
 _REUSABLE_PREFIXES = ("kept-", "whole-", "gone-", "aside", "spare", "snapshot", "drill")

@@ -7,11 +7,11 @@ import threading
 from collections.abc import Mapping
 from pathlib import Path
 
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.directories.control_protocol import Settings
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage import shared_inodes
 from hasys.model.coded_messages import msg
-from hasys.util.quarantine import Origin, Quarantine
 
 _BACKUP_PREFIX = "kept-"
 _REASON = msg(

@@ -16,10 +16,10 @@ from zlib import crc32
 
 import sqlalchemy as sa
 
+from hasys.config.state import records
 from hasys.manager.database.tables import AUDIT_LOG, CONTACTS, RULES, SECOND_FACTORS, SETTINGS, USERS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util import records
 
 _TABLES = (USERS, SECOND_FACTORS, CONTACTS, RULES, SETTINGS, AUDIT_LOG)
 # The checksums are a stored format. With hex(), text that is no longer UTF-8 can still be read.

@@ -14,12 +14,12 @@ from pathlib import Path
 from cryptography.fernet import Fernet
 
 from hasys.config import DNS_LABEL
+from hasys.config.state import records
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.notifier.protocol import Invitation, ca_digest
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.util import records
 
 _CONNECTED_SECONDS = 60.0
 

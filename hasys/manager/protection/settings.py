@@ -5,11 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import DATA_DIRECTORY, SETTINGS_FILE, ManagerProtection
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 
 
 def load_protection() -> ManagerProtection | None:

@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.manifest import Manifests
 from hasys.backup.repository import open_repository
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import has_space
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.data_restore import describe_time
@@ -30,7 +31,6 @@ from hasys.node.bare_restore.sources import GroupSource, SourceSearch
 from hasys.node.kit.download import describe_lack_of_space
 from hasys.node.preparation.steps import list_objects
 from hasys.util.files import nearest_existing
-from hasys.util.quarantine import has_space
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.membership.group_nodes import query_interfaces
 from hasys.workflows.node_calls import reachable_servers

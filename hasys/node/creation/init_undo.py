@@ -11,6 +11,7 @@ from pathlib import Path
 
 from hasys.api.client import Client, from_node_config
 from hasys.config import NodeConfig
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.installation.systemd_unit_installer import remove_drop_ins, remove_service
@@ -20,7 +21,7 @@ from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE
 from hasys.store.sites.generations import replay_log
-from hasys.util import grpc_event_loop, records
+from hasys.util import grpc_event_loop
 from hasys.util.files import sync_directory
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import Attempts

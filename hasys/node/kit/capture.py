@@ -18,6 +18,7 @@ from hasys.comparison.group_records import RECORDS_FILE, GroupRecords
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
+from hasys.config.state.quarantine import disk_usage
 from hasys.drill.namespaces import set_parent_death_signal
 from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import COVERAGE_PREFIXES
@@ -38,7 +39,6 @@ from hasys.node.preparation.survey import survey
 from hasys.store.backup_restore import Backup, encode_backup
 from hasys.util import dataclass_json, grpc_event_loop, systemd
 from hasys.util.files import ensure_private_directory, read_or_empty, replace_file, sync_directory
-from hasys.util.quarantine import disk_usage
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.preparation import list_replicated_paths

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.comparison.packages import hash_file
+from hasys.config.state.quarantine import NoSpace, has_space
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.kit.layout import image_name
@@ -24,7 +25,6 @@ from hasys.node.preparation.entries import MAX_HASHED_BYTES
 from hasys.node.preparation.repackaging import provide_archives
 from hasys.util import dataclass_json
 from hasys.util.files import read_or_empty, replace_file, replacing
-from hasys.util.quarantine import NoSpace, has_space
 
 _BATCH = 40
 """The number of archives whose work is lost if the backup is interrupted."""

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from hasys.backup.repository import Repository
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import has_space
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
@@ -21,7 +22,6 @@ from hasys.node.kit.layout import KitIndex
 from hasys.node.preparation.blueprint import Blueprint
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, exclusive_lock
-from hasys.util.quarantine import has_space
 from hasys.workflows.protection.group_change import layout as layouts
 
 KIT_PATH = f"{METADATA_PATH}/{KIT_NAME}"

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from hasys.api.schema.kinds import resource_kind, unwrap_resource
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import Origin, Quarantine, disk_usage
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
@@ -29,7 +30,6 @@ from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.util import commands
 from hasys.util.files import read_or_empty, replace_file
-from hasys.util.quarantine import Origin, Quarantine, disk_usage
 from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.layout import Layout
 from hasys.workflows.protection.preparation import list_replicated_paths

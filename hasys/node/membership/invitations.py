@@ -13,11 +13,11 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from hasys.api.join.token import JOIN_PORT
+from hasys.config.state import records
 from hasys.linux.procfs import boot_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.portable import files as portable_files
-from hasys.util import records
 
 MANAGER_SUFFIX = ".manager"
 """The suffix of a directory that is prepared for a web manager. It is unambiguous because member names have no dot."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.certificates.renewal import find_local_ca
@@ -16,7 +17,6 @@ from hasys.node.installation.manager_systemd_units import NOTIFIER_DIR
 from hasys.node.installation.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.node.membership import invitations
 from hasys.util import grpc_event_loop
-from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.workflows.membership.members import evacuate_and_remove
 from hasys.workflows.progress import ProgressCallback

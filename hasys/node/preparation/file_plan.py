@@ -9,13 +9,13 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from hasys.config.state.quarantine import has_space
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.node.preparation.blueprint import ABSENT, DIRECTORY, FILE, LINK, Blueprint, Entry, list_names
 from hasys.node.preparation.entries import CONFIG_TREES, Files, has_same_content
 from hasys.node.preparation.inventory import Inventory
 from hasys.util.files import nearest_existing
-from hasys.util.quarantine import has_space
 
 _INACTIVE_FILE = re.compile(r".*(~|\.((dpkg|ucf)-\w+|rpmnew|rpmsave|bak|old|orig|log|pid|lock)|-available/.*|/\.[^/]*)")
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.util import dataclass_json, records
+from hasys.config.state import records
+from hasys.util import dataclass_json
 
 
 @dataclass(frozen=True, slots=True)

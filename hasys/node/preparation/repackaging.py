@@ -13,11 +13,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+from hasys.config.state.quarantine import check_space
 from hasys.node.preparation import inventory
 from hasys.node.preparation.apt import archive_name
 from hasys.node.preparation.blueprint import Package
 from hasys.util.files import read_or_empty, replacing
-from hasys.util.quarantine import check_space
 
 _APT_CACHE = Path("/var/cache/apt/archives")
 _CONTROL_FILES = (

@@ -11,6 +11,7 @@ from functools import cached_property
 from pathlib import Path
 
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.directories.kernel_support import check_kernel
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
@@ -33,7 +34,6 @@ from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.util import commands, systemd
 from hasys.util.files import replacing
-from hasys.util.quarantine import Origin, Quarantine
 
 _MAX_FINDINGS = 20
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys import __version__
+from hasys.config.state import records
 from hasys.manager.protection.settings import load_protection
 from hasys.manager.protection.snapshot import STANDBY_DIRECTORY, StandbyDirectory
 from hasys.model.coded_messages import msg
@@ -30,7 +31,7 @@ from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.node.protection.programs import show_unit, systemctl
-from hasys.util import dataclass_json, records, systemd
+from hasys.util import dataclass_json, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.workflows.progress import ignore_progress
 

@@ -11,6 +11,7 @@ from hasys.api.schema.node_steps.base import (
     Handlers,
 )
 from hasys.config import NodeConfig
+from hasys.config.state import records
 from hasys.manager.protection.settings import load_protection
 from hasys.model.service_protection import Findings, Handback, Prerequisites
 from hasys.node.installation import notifier_service
@@ -22,7 +23,7 @@ from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.node.protection.programs import show_unit
 from hasys.node.protection.takeover import read_socket_units, take_over
 from hasys.node.step_runner import require_root
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory
 
 RECORD_DIRECTORY = "unprotect"

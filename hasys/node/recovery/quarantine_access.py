@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from hasys.config.state.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
 from hasys.node.config_discovery import load_local_config
-from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
 
 def open_quarantine_index(config: Path | None) -> Quarantine:

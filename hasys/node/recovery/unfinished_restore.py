@@ -12,11 +12,11 @@ from pathlib import Path
 
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.config import NodeConfig
+from hasys.config.state import records
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import HasysError, Refused
 from hasys.model.former_names import respell_command_line
 from hasys.node.membership.machine_verification import load_local_members
-from hasys.util import records
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
 

@@ -15,6 +15,7 @@ from graphlib import CycleError, TopologicalSorter
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import ref_of, unwrap_resource
 from hasys.config import NodeConfig
+from hasys.config.state import records
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import partly_restored_message
@@ -28,7 +29,7 @@ from hasys.resources.config_file.content_encoding import to_file_bytes
 from hasys.resources.config_file.driver import desired_ownership
 from hasys.resources.config_file.managed_file import ManagedFile, SyncAction, choose_sync_action, digest
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
-from hasys.util import commands, dataclass_json, records, systemd
+from hasys.util import commands, dataclass_json, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file, sync_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb

@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.config import NodeCommand, NodeConfig
 from hasys.config.arbiter import NFS, SMB
+from hasys.config.state import shutdown_record
 from hasys.guard import arbiter_worker
 from hasys.guard import client as guard
 from hasys.linux.procfs import boot_id
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
-from hasys.util import commands, shutdown_record, systemd
+from hasys.util import commands, systemd
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation

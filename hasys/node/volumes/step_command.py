@@ -10,6 +10,7 @@ from hasys.api.schema.node_steps import volume_steps as steps
 from hasys.api.schema.node_steps.base import (
     Handlers,
 )
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
@@ -24,7 +25,6 @@ from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.util.install_hints import install_command
-from hasys.util.quarantine import Origin, Quarantine
 
 
 def check(name: str, disk: str, size: int, fs: str) -> steps.HostFacts:

@@ -12,11 +12,11 @@ from anyio import to_thread
 
 from hasys.api.client.damage_reporter import DamageReporter
 from hasys.config import NodeConfig
+from hasys.config.state import damage_notices
 from hasys.model.errors import HasysError
 from hasys.model.manager_protection import SETTINGS_FILE
 from hasys.model.service_protection import GENERATED_UNITS_DIR
 from hasys.reconciler.cluster.store_client import AgentReport
-from hasys.util import damage_notices
 
 log = logging.getLogger(__name__)
 

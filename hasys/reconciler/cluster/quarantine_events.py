@@ -9,11 +9,11 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds import Ref
+from hasys.config.state.quarantine import Quarantine, QuarantineEntry
 from hasys.model import event_catalog
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
-from hasys.util.quarantine import Quarantine, QuarantineEntry
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

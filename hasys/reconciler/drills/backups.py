@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
+from hasys.config.state.quarantine import NoSpace
 from hasys.drill.agent_messages import Outcome
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
@@ -19,7 +20,6 @@ from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.resources.kind_registration import ServiceKey
-from hasys.util.quarantine import NoSpace
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:

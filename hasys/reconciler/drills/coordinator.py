@@ -26,6 +26,7 @@ from anyio.abc import Process
 from hasys.api.schema.kinds import kind_name, wrap
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
+from hasys.config.state import records
 from hasys.conversion.records import replica_record_of
 from hasys.directories.paths import DRILL_CLONE
 from hasys.drill import agent_messages
@@ -45,7 +46,7 @@ from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import Deadline, DiskProbe, ProgressProbe
 from hasys.resources.drill_behavior import drill_obstacle
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

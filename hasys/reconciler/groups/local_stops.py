@@ -17,10 +17,10 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.config.state import records
 from hasys.model.errors import HasysError, NotFound
 from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.reconciler.groups.node_context import NodeContext
-from hasys.util import records
 from hasys.util.files import ensure_private_directory
 from hasys.v1 import objects_pb2 as pb
 

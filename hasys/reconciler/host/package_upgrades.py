@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import NoSpace, Origin, Quarantine
 from hasys.directories.storage.scratch_layers import Layer, ScratchLayers
 from hasys.model.coded_messages import msg
 from hasys.reconciler.cluster import persistent_object_cache
@@ -20,7 +21,6 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit import start_blocker
 from hasys.util import commands, systemd
 from hasys.util.package_holds import PackageHolds
-from hasys.util.quarantine import NoSpace, Origin, Quarantine
 
 RELOAD_TIMEOUT_SECONDS = 20.0
 

@@ -7,6 +7,7 @@ from functools import partial
 from anyio import to_thread
 
 from hasys.api.schema.node_steps import group_steps
+from hasys.config.state import shutdown_record
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
@@ -16,7 +17,6 @@ from hasys.reconciler.replicas.interfaces import (
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES
 from hasys.reconciler.restores.service import RestoreService
 from hasys.resources.replicated_directory.kind_registration import GET_RESTORE_GATE, GET_WORKER
-from hasys.util import shutdown_record
 
 
 async def wire(agent: Components) -> None:

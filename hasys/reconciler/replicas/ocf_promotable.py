@@ -10,6 +10,7 @@ from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.placement_records import NodeState
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -25,7 +26,6 @@ from hasys.resources.ocf_promotable.commands import NOT_CONNECTED, Mode, Respons
 from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.ocf_promotable.service import RECORD_GROUP, NodeServices, parse_local_record
 from hasys.resources.ocf_promotable.shared_state import GroupState
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -22,6 +22,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
@@ -38,7 +39,6 @@ from hasys.resources.config_file.managed_file import (
     digest,
 )
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
-from hasys.util.quarantine import Origin, Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

@@ -14,10 +14,10 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
+from hasys.config.state import records
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.ocf.pending_stops import IDLE_POLL_SECONDS
 from hasys.resources.ocf.stop_requests import list_markers
-from hasys.util import records
 
 log = logging.getLogger(__name__)
 

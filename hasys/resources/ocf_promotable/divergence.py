@@ -12,6 +12,7 @@ from pathlib import Path
 
 from anyio import to_thread
 
+from hasys.config.state import quarantine
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import RECOVERY_JUMP
@@ -19,7 +20,6 @@ from hasys.resources.driver import TemporaryError
 from hasys.resources.ocf_promotable import mysql, redis, term_note
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
 from hasys.resources.ocf_promotable.shared_state import GIVEN_UP_ATTRIBUTE, LOST_ATTRIBUTE, OUTDATED, SharedState
-from hasys.util import quarantine
 
 log = logging.getLogger(__name__)
 

@@ -19,6 +19,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.kinds.ocf_resource import KIND, META_PREFIX, instance_name, is_semisynchronous
+from hasys.config.state.quarantine import Quarantine
 from hasys.linux.cgroup import MAX_KILL_PASSES
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -40,7 +41,6 @@ from hasys.resources.ocf_promotable.commands import Call, Mode, Response
 from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes, resource_lists
 from hasys.resources.ocf_promotable.shared_state import GroupState, Sender, SharedState
 from hasys.util import stop_markers
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

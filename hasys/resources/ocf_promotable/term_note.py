@@ -10,7 +10,7 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.util import damage_notices, records
+from hasys.config.state import damage_notices, records
 from hasys.util.files import replace_file
 
 ABOVE_ANY_TERM = f"promoted {2**62}"

@@ -9,8 +9,8 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.linux import selinux
-from hasys.util import records
 from hasys.util.files import replace_file, replacing
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"

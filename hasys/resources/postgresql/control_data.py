@@ -15,12 +15,13 @@ from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file, write_record
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import commands, records
+from hasys.util import commands
 from hasys.util.files import read_or_empty, sync_directory
 
 PLACEHOLDER_REASON = "not used here"

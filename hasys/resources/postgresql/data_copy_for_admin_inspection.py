@@ -9,10 +9,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from hasys.config.state.quarantine import can_link, copy_tree, disk_usage, link_tree
 from hasys.resources.postgresql import control_data, data_directories, standby_required_limits
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util.quarantine import can_link, copy_tree, disk_usage, link_tree
 
 PORT = 55432
 _REPLACED = ("postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf")

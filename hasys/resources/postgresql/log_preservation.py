@@ -15,8 +15,8 @@ import secrets
 import shutil
 from pathlib import Path
 
+from hasys.config.state.quarantine import copy_tree, disk_usage
 from hasys.util.files import sync_directory
-from hasys.util.quarantine import copy_tree, disk_usage
 
 log = logging.getLogger(__name__)
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.config.state.quarantine import disk_usage, has_space
 from hasys.resources.postgresql import control_data, data_copy_for_admin_inspection, divergence
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.control_data import FIRST_USER_OID
@@ -24,7 +25,6 @@ from hasys.resources.postgresql.divergence import WalSpan
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util import commands
 from hasys.util.files import read_or_empty
-from hasys.util.quarantine import disk_usage, has_space
 
 MIN_TABLE_BYTES = 16 << 20
 """Smaller tables stay whole."""

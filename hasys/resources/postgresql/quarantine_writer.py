@@ -11,13 +11,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.config.state.quarantine import NoSpace, Origin, Quarantine, check_space, copy_tree, disk_usage, has_space
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories, partial_copy
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.divergence import WalSpan
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util.quarantine import NoSpace, Origin, Quarantine, check_space, copy_tree, disk_usage, has_space
 
 
 @dataclass(frozen=True, slots=True)

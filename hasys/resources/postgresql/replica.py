@@ -10,6 +10,7 @@ from functools import partial
 import anyio
 from anyio import to_thread
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import DatabaseHistory, MajorVersionChange
 from hasys.model.errors import HasysError
@@ -54,7 +55,6 @@ from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
 from hasys.resources.postgresql.standby_backup_session import BaseBackup
 from hasys.resources.postgresql.upgrade import old_instance
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

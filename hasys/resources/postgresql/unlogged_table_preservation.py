@@ -15,12 +15,13 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.sql_session import session_options
-from hasys.util import async_commands, commands, records
+from hasys.util import async_commands, commands
 from hasys.util.files import sync_directory
 
 log = logging.getLogger(__name__)

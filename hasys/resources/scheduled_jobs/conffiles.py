@@ -18,9 +18,9 @@ from pathlib import Path
 from hasys.comparison.job_inventory import group_of_placeholder, home_of
 from hasys.comparison.machine import Machine
 from hasys.comparison.packages import DpkgDatabase, open_database
+from hasys.config.state import records
 from hasys.model import scheduled_jobs as names
 from hasys.model.crontab import CronLine, Crontab
-from hasys.util import records
 from hasys.util.files import replace_file, sync_directory
 
 

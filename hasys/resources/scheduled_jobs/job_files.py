@@ -22,6 +22,7 @@ from hasys.comparison.job_inventory import (
 )
 from hasys.comparison.machine import Machine
 from hasys.comparison.units import read_unit
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import msg
 from hasys.model.crontab import DISABLED_PREFIX, CronLine, Crontab
@@ -30,7 +31,6 @@ from hasys.resources.scheduled_jobs import templates
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.util import systemd
 from hasys.util.files import read_or_empty, replace_file, replace_symlink
-from hasys.util.quarantine import Origin, Quarantine
 
 _LINK_NOTE = "# hasys made this copy in place of a link to "
 _DEFAULT_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}

@@ -8,9 +8,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+from hasys.config.state import records
 from hasys.linux import procfs
 from hasys.portable import host
-from hasys.util import records
 
 FILE_NAME = "history.awaited"
 

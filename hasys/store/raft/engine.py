@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from hasys.config import Member, NodeConfig
+from hasys.config.state import damage_notices, records
 from hasys.lease.wire import KeepAlive
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable, Unknown
@@ -45,7 +46,6 @@ from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import JOURNAL_FILE, OpenedJournal, WriteJob, open_journal
 from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
-from hasys.util import damage_notices, records
 from hasys.v1 import raft_pb2 as pb
 
 _Result = TypeVar("_Result")

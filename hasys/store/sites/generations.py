@@ -20,6 +20,7 @@ from pathlib import Path
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
+from hasys.config.state import records
 from hasys.conversion.placement_input import group_of
 from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
@@ -38,7 +39,6 @@ from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
 from hasys.store.sites.replica_selection import choose_recovery_node
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine
-from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2
 

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.node_steps import job_steps
 from hasys.api.schema.prose_fields import get_prose
+from hasys.config.state.rolling_plan import RollingPlan
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.model.node_jobs import JobReport
-from hasys.util.rolling_plan import RollingPlan
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -12,12 +12,12 @@ from hasys.config.arbiter import CREDENTIALS_FILE
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.node_yaml_parser import load
 from hasys.config.policy_mode import DISARMED, Mode, StepNumber
+from hasys.config.state import records
 from hasys.lease.policy_change import MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
 from hasys.model.errors import ConfigRefused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.guard.policy_follower import PolicyFollower
 from hasys.store import sealed_arbiter_files
-from hasys.util import records
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run

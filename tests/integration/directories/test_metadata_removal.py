@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.directories.storage.local_replica import marker_file
 from hasys.directories.storage.metadata_removal import remove_metadata
-from hasys.util.quarantine import Origin, Quarantine
 
 
 def write(file: Path, text: str = "") -> None:

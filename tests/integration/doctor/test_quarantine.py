@@ -11,8 +11,8 @@ import pytest
 from hasys.cli.commands.doctor import _check_quarantine
 from hasys.config import CONFIG_VARIABLE
 from hasys.config.node_yaml_parser import load
+from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.node.doctor.host_checks import WARN
-from hasys.util.quarantine import Origin, Quarantine
 
 
 @pytest.fixture

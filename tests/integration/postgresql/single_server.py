@@ -13,6 +13,7 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -21,7 +22,6 @@ from hasys.resources.driver import ResourceInstance
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster, setpriv_prefix
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from hasys.util.quarantine import Quarantine
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import BIN_DIR, SKIP_REASON

@@ -8,12 +8,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from hasys.api.schema.kinds import Ref
+from hasys.config.state import quarantine
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.resources.driver import TemporaryError
 from hasys.resources.ocf_promotable import mysql
 from hasys.resources.ocf_promotable.divergence import DivergedData
 from hasys.resources.ocf_promotable.shared_state import SharedState, mark_writes_given_up
-from hasys.util import quarantine
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import pattern
 

@@ -8,13 +8,14 @@ from dataclasses import replace
 import pytest
 
 from hasys.config import NodeConfig
+from hasys.config.state import records
 from hasys.lease.assignments import Assignments
 from hasys.lease.wire import KeepAlive
 from hasys.model.placement_records import GroupRecord, Phase
 from hasys.store import service_record
 from hasys.store.interfaces import ServiceClaim
 from hasys.store.service_record import RECENT_SECONDS, SETTLE_SECONDS, ServiceRecord, ServiceRecorder
-from hasys.util import group_state_files, records
+from hasys.util import group_state_files
 from hasys.util.group_state_files import GroupState
 from tests.support.store.backups import config
 from tests.support.store.lost_peer import ON_N2, ONLY_ON_N2, build_machine

@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from hasys.api.server.node_details import describe_rolling_run
-from hasys.util.rolling_plan import PlanFile, RollingPlan
+from hasys.config.state.rolling_plan import PlanFile, RollingPlan
 
 PLAN = RollingPlan(("patch",), None, ("n1",), done=("w",), node="n2", step="run", waiting="n2 is slow")
 HOLD_LOCK = """
 import pathlib, sys
-from hasys.util.rolling_plan import PlanFile
+from hasys.config.state.rolling_plan import PlanFile
 with PlanFile(pathlib.Path(sys.argv[1])).lock():
     print(flush=True)
     sys.stdin.read()

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from hasys.config.state import records
 from hasys.guard import ownership_tokens, worker_thread
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.lease.holder import ISOLATION_TTLS, LeaseHolder
 from hasys.lease.holder_state import HolderState
 from hasys.model.errors import Refused
-from hasys.util import records
 from tests.proofs import proves
 from tests.support.full_disk import limit_file_size
 from tests.support.guard.fakes import TIMING

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.cli.commands import rolling
+from hasys.config.state.rolling_plan import RollingPlan
 from hasys.node.installation import rolling_resume_unit
 from hasys.util.commands import IdleTimeout
-from hasys.util.rolling_plan import RollingPlan
 from tests.support.messages import has_message
 
 

@@ -10,6 +10,7 @@ import anyio
 import pytest
 from anyio import to_thread
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.errors import Unavailable
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
@@ -22,7 +23,6 @@ from hasys.resources.config_file.content_encoding import MAX_BINARY_BYTES
 from hasys.resources.config_file.driver import ConfigFileDriver
 from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, MAX_FILE_BYTES, SyncAction, choose_sync_action
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from hasys.config.state import quarantine as quarantine_module
+from hasys.config.state.quarantine import NoSpace, Origin, Quarantine, disk_usage
 from hasys.model.errors import NotFound, Unavailable
 from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
-from hasys.util import quarantine as quarantine_module
-from hasys.util.quarantine import NoSpace, Origin, Quarantine, disk_usage
 
 ORIGIN = Origin("PostgreSQL", "shop", "db", "/srv/db", "its timeline diverged")
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client.damage_reporter import DamageReporter
+from hasys.config.state import damage_notices, records
+from hasys.config.state.damage_notices import Consequence, Notice
 from hasys.model.errors import Unavailable
-from hasys.util import damage_notices, records
-from hasys.util.damage_notices import Consequence, Notice
 from hasys.v1 import api_pb2, histories_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.damage import flip_bit

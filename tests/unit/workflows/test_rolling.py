@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from hasys.config.state.rolling_plan import RollingPlan
 from hasys.model import node_jobs
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.node_jobs import JobReport
 from hasys.util import dataclass_json
-from hasys.util.rolling_plan import RollingPlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.rolling import plan as plans

@@ -26,6 +26,7 @@ from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.config.state import records
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import ConfigRefused, Refused, TimedOut
 from hasys.node.config_discovery import find_own_member
@@ -49,7 +50,7 @@ from hasys.node.standalone import mode
 from hasys.node.standalone.notice import describe_standalone
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store.backup_restore import find_running_member
-from hasys.util import records, systemd
+from hasys.util import systemd
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.volumes import repair

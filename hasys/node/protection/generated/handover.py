@@ -6,6 +6,7 @@ import os
 import signal
 from contextlib import suppress
 
+from hasys.config.state import records
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.model.compose import UNIT_PREFIX
@@ -27,7 +28,7 @@ from hasys.node.protection.generated.unit_files import (
     save_origin,
 )
 from hasys.node.protection.programs import QUERY_TIMEOUT_SECONDS, show_unit, systemctl
-from hasys.util import commands, records, systemd
+from hasys.util import commands, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 from hasys.util.waiting import wait_until
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.directories.storage.local_replica import marker_file
-from hasys.util import records
 from hasys.util.files import ensure_private_directory, read_or_empty, replace_file
 
 

@@ -70,7 +70,7 @@ class LocalNode:
     get_policy: Callable[[], str] = str
     """Returns the present policy of a two-node cluster without a witness, or "" in any other cluster."""
     shutdown_boot_id: str = ""
-    """See :mod:`hasys.util.shutdown_record`."""
+    """See :mod:`hasys.config.state.shutdown_record`."""
 
     @property
     def is_two_node(self) -> bool:

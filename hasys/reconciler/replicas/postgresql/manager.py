@@ -21,6 +21,8 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.config.state import records
+from hasys.config.state.quarantine import Quarantine
 from hasys.lease.wire import parse_secret
 from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix_length
@@ -52,8 +54,6 @@ from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
 from hasys.resources.postgresql.settings import address_for_hba
 from hasys.resources.postgresql.threads import DiskThreadPool
-from hasys.util import records
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from google.protobuf import json_format
 
+from hasys.config.state import records
 from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.model.two_node_replica_record import LocalRecord
-from hasys.util import records
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

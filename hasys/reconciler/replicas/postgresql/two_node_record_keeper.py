@@ -16,6 +16,7 @@ from anyio import to_thread
 
 from hasys.config import SAFE
 from hasys.config.policy_mode import Mode
+from hasys.config.state import records
 from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Begin, Change, ReplicaRecord, apply_change
@@ -35,7 +36,6 @@ from hasys.model.two_node_replica_record import (
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas import standalone_flag
 from hasys.reconciler.replicas.postgresql import two_node_record_file
-from hasys.util import records
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

@@ -19,13 +19,13 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from hasys.api.schema.postgresql_stanzas import stanza_key
+from hasys.config.state import records
 from hasys.linux import procfs
 from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
 from hasys.resources.postgresql.backup.repository import Stanza
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import records
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

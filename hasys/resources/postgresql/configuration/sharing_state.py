@@ -6,10 +6,10 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.configuration.publication import Publication
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import records
 
 
 @dataclass(frozen=True, slots=True)

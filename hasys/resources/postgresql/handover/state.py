@@ -10,10 +10,10 @@ import json
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import write_record
-from hasys.util import records
 
 
 @dataclass(frozen=True, slots=True)

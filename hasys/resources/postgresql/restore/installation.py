@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from hasys.config.state.quarantine import can_link, disk_usage, has_space, link_tree
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
@@ -33,7 +34,6 @@ from hasys.resources.postgresql.restore.staging_area import (
     tablespace_locations,
     version_directories,
 )
-from hasys.util.quarantine import can_link, disk_usage, has_space, link_tree
 
 BACKUP_CONFIG_SUFFIX = ".from-backup"
 """The suffix under which the backup's configuration files stay in the data directory after a total loss."""

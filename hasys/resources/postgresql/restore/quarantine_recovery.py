@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from hasys.config.state.quarantine import NoSpace, QuarantineEntry, disk_usage, has_space
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
@@ -32,7 +33,6 @@ from hasys.resources.postgresql.restore.stamp import STAMP_NAME, read_wal_timeli
 from hasys.resources.postgresql.restore.wal_truncation import truncate_wal
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS, find_postmasters
 from hasys.resources.postgresql.threads import DiskThreadPool
-from hasys.util.quarantine import NoSpace, QuarantineEntry, disk_usage, has_space
 
 _NOT_DATA = ("postmaster.pid", "server.log", "pg_replslot/*", f".{STAMP_NAME}.copy", STAMP_NAME)
 """What belongs to the earlier life of the copy. A backup has no slots either."""

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
+from hasys.config.state.quarantine import NoSpace, has_space
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
@@ -43,7 +44,6 @@ from hasys.resources.postgresql.restore.wal_truncation import truncate_wal
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util import commands
-from hasys.util.quarantine import NoSpace, has_space
 
 AUTO_CONF = "postgresql.auto.conf"
 MAX_CLOCK_SKEW = timedelta(seconds=10)

@@ -13,12 +13,13 @@ from enum import StrEnum
 from pathlib import Path
 from urllib.parse import quote, unquote
 
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.data_directories import ensure_private_dir
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 
 
 class RestorePhase(StrEnum):

@@ -8,11 +8,12 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.model.data_restore import DatabaseStamp
 from hasys.resources.postgresql.atomic_file_io import write_record
 from hasys.resources.postgresql.divergence import list_segments
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 
 STAMP_NAME = "hasys_restored"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from hasys.config.state.quarantine import has_space
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.major_upgrade_steps import StepRequest
@@ -20,7 +21,6 @@ from hasys.resources.postgresql.upgrade.catalog_facts import CatalogFacts
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.postgresql.upgrade.tools import ToolFailed, Workspace
 from hasys.util.files import nearest_existing
-from hasys.util.quarantine import has_space
 
 LOGICAL_STATE_VERSION = 17
 """The first version from which ``pg_upgrade`` carries over logical slots and the state of subscriptions."""

@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util import records
 from hasys.util.files import nearest_existing
 
 _STATE_SUFFIXES = ("hasys", "hasys-config", "settings", "unlogged")

@@ -8,12 +8,12 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.upgrade.locations import Locations, beside
-from hasys.util import records
 
 
 class Stage(StrEnum):

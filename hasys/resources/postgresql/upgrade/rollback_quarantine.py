@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from hasys.config.state.quarantine import NoSpace, Origin
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories
@@ -15,7 +16,6 @@ from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.restore.staging_area import version_directories
 from hasys.resources.postgresql.upgrade import locations
 from hasys.resources.postgresql.upgrade.marker import UpgradeMarker
-from hasys.util.quarantine import NoSpace, Origin
 
 log = logging.getLogger(__name__)
 

@@ -15,6 +15,8 @@ import pytest
 
 from hasys.comparison.group_records import GroupRecords
 from hasys.comparison.machine import Machine
+from hasys.config.state import damage_notices, records, shutdown_record
+from hasys.config.state.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.scheduled_jobs import CONFFILE_DIR
@@ -43,8 +45,6 @@ from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.restore.records import Copy, read_record, write_record
-from hasys.util import damage_notices, records, shutdown_record
-from hasys.util.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.v1 import api_pb2
 from tests.integration.damage.places import postgres_cluster
 from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files
@@ -193,7 +193,7 @@ _TERM_NOTE_WRITERS = ("resources/ocf_promotable/term_note.py:write",)
 FILES = [
     *record_files(
         "data/last-shutdown",
-        ("util/shutdown_record.py:write",),
+        ("config/state/shutdown_record.py:write",),
         lambda root, boot: shutdown_record.write(root / "data", f"boot {boot}"),
         lambda root: shutdown_record.read(root / "data"),
     ),
@@ -227,7 +227,7 @@ FILES = [
     ),
     *record_files(
         "data/quarantine/e1.json",
-        ("util/quarantine.py:_write_record",),
+        ("config/state/quarantine.py:_write_record",),
         _write_quarantine_entry,
         lambda root: Quarantine(root / "data/quarantine").entries(),
     ),

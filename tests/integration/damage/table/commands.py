@@ -11,6 +11,8 @@ from unittest.mock import patch
 from hasys.api.server.task_directory import TaskDirectory
 from hasys.config import Member, replacement_request
 from hasys.config.replacement_request import Replacement
+from hasys.config.state import records
+from hasys.config.state.rolling_plan import PlanFile, RollingPlan
 from hasys.node.kit import contents
 from hasys.node.membership import invitations, join
 from hasys.node.preparation.journal import Journal, Move, Unfinished
@@ -19,8 +21,7 @@ from hasys.node.protection.step_command import Handback, read_handback
 from hasys.node.recovery import unfinished_restore
 from hasys.node.standalone import mode
 from hasys.node.volumes import data_import, tree_copy
-from hasys.util import dataclass_json, records
-from hasys.util.rolling_plan import PlanFile, RollingPlan
+from hasys.util import dataclass_json
 from hasys.v1 import api_pb2
 from tests.integration.damage.places import node_config
 from tests.support.damage import Outcome, Specimen, StoredFile, is_refused, outcomes, record_files
@@ -176,7 +177,7 @@ FILES = [
     ),
     *record_files(
         "client/rolling.json",
-        ("util/rolling_plan.py:save",),
+        ("config/state/rolling_plan.py:save",),
         lambda root, version: PlanFile(root / "client").save(RollingPlan(("true",), False, (f"n{version}",))),
         lambda root: PlanFile(root / "client").load(),
         Outcome.DROPPED,

@@ -12,6 +12,7 @@ import anyio
 import sqlalchemy as sa
 from cryptography.fernet import Fernet
 
+from hasys.config.state import records
 from hasys.manager import damage
 from hasys.manager.certificate import check_certificate, ensure_certificate
 from hasys.manager.data_directory import DataDirectory
@@ -22,7 +23,7 @@ from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry
 from hasys.manager.protection import settings
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.manager_protection import ManagerProtection
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 from tests.support.damage import Outcome, Specimen, StoredFile, is_refused, outcomes, record_files
 
 _INVITATION = Invitation("n1", "shop", "digest", "https://192.0.2.9:7443", Fernet.generate_key().decode(), 7444)

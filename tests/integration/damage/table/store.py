@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from hasys.config import Member
+from hasys.config.state import records
 from hasys.node.shared_witness import restore_detection
 from hasys.store import service_record
 from hasys.store.log.file_format import PairMark, SnapshotFile
@@ -19,7 +20,6 @@ from hasys.store.raft.awaited_survivor_file import Wait
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, PAIR_FILE, SNAPSHOT_FILE, Journal, open_journal
 from hasys.store.service_record import ServiceRecord
 from hasys.store.sites import generations
-from hasys.util import records
 from hasys.v1 import histories_pb2 as pb
 from tests.integration.damage.places import node_config
 from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.directories import control_protocol
 from hasys.directories.storage import ctime_watermark, local_replica, standby_read_only_mount
 from hasys.directories.storage.offline_change_scan import HEARTBEAT_LAG_NS
 from hasys.directories.storage.scratch_layers import OfferedDirectory
 from hasys.reconciler.replicas.directory import boot_views
-from hasys.util.quarantine import Quarantine
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
 from tests.support.directories.environment import GROUP, Environment, Node, create_environment, wait_until
 from tests.support.messages import has_message

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.quarantined_data import EntrySummary
 from hasys.restore.entries import summarize_entries
 from hasys.restore.records import STATE_DIR
 from hasys.util.files import lock_directory
-from hasys.util.quarantine import Quarantine
 from tests.support.directories.environment import Environment, Node, create_environment, wait_until
 from tests.support.messages import has_message
 

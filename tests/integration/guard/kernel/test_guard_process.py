@@ -16,7 +16,7 @@ import yaml.scanner
 
 import hasys.guard.core
 import hasys.lease.holder
-from hasys.util import records
+from hasys.config.state import records
 from tests.proofs import proves
 from tests.support.lab.guard_rig import ENTRIES, KILL, NODE4, TTL, VIP4, VIP6, GuardRig, GuardSession, pinging, until
 from tests.support.messages import has_message, starts_with_message

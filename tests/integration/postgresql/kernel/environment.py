@@ -26,6 +26,7 @@ import asyncpg
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.model.database_replica_record import Change, Lead, ReplicaRecord, apply_change
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.resources.adoption_records import RuntimeRecords
@@ -38,7 +39,6 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaSta
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from tests.support.databases import postgresql_versions
 from tests.support.files import read_if_exists

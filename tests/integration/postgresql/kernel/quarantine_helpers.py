@@ -10,7 +10,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.util.quarantine import QuarantineEntry
+from hasys.config.state.quarantine import QuarantineEntry
 from tests.integration.postgresql.kernel.environment import BIN_DIR, Node
 
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--")

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 import pytest
 
+from hasys.config.state.quarantine import QuarantineEntry
 from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import RecoveryTarget
-from hasys.util.quarantine import QuarantineEntry
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry, query_data_dir
 from tests.support.messages import pattern

@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from hasys.config.state.quarantine import disk_usage
 from hasys.resources.postgresql import control_data, divergence, partial_copy, standby, synchronous_standby_names
 from hasys.resources.postgresql.interfaces import ReplicaState
-from hasys.util.quarantine import disk_usage
 from tests.integration.postgresql.kernel.divergence import ROWS_QUERY, fail_over_after, rejoin
 from tests.integration.postgresql.kernel.environment import BIN_DIR, PORT, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import (
@@ -83,7 +83,8 @@ async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replic
     await env.promote(async_standby)
     with monkeypatch.context() as patch:
         patch.setattr(
-            "hasys.util.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: SimpleNamespace(total=0, free=0))
+            "hasys.config.state.quarantine.shutil",
+            SimpleNamespace(disk_usage=lambda _: SimpleNamespace(total=0, free=0)),
         )
         await primary.start_standby()
         await env.wait_until(lambda: primary.state is ReplicaState.BROKEN)
@@ -299,7 +300,7 @@ async def test_diverged_commits_are_preserved_without_room_for_a_whole_copy(monk
         )
         former = await fail_over_after(env, "set synchronous_commit = local", *changes)
         space = SimpleNamespace(total=0, free=45 << 20)
-        monkeypatch.setattr("hasys.util.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: space))
+        monkeypatch.setattr("hasys.config.state.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: space))
         await rejoin(former)
         assert ReplicaState.COPYING not in former.states
         data = only_entry(former).location / "data"

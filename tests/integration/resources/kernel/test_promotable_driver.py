@@ -17,6 +17,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.promotion import SCORE_ATTRIBUTE
 from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.config.state.quarantine import Quarantine
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -30,7 +31,6 @@ from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.ocf_promotable.service import NodeServices
 from hasys.resources.ocf_promotable.shared_state import GroupState, was_lost_as_primary
 from hasys.util import stop_markers
-from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

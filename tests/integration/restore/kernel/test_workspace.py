@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from hasys.config.state.quarantine import Quarantine
 from hasys.directories.control_protocol import Directory
 from hasys.directories.paths import BACKUP_WORKSPACE
 from hasys.model.data_restore import RestoredFiles, Source
@@ -27,7 +28,6 @@ from hasys.restore.files import Overlay
 from hasys.restore.objects import CHUNK_BYTES
 from hasys.restore.records import Layout
 from hasys.restore.workspace import Workspace
-from hasys.util.quarantine import Quarantine
 from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

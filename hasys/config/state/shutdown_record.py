@@ -9,7 +9,7 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.util import records
+from hasys.config.state import records
 
 _NAME = "last-shutdown"
 

@@ -20,11 +20,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.model.value_class import value_class
-from hasys.util import commands, records
+from hasys.util import commands
 from hasys.util.files import nearest_existing, replace_file, sync_directory
 
 MAX_RESERVE_BYTES = 1 << 30

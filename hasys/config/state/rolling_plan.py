@@ -8,10 +8,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.portable import files as portable_files
-from hasys.util import dataclass_json, records
+from hasys.util import dataclass_json
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,10 +19,10 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from hasys.config.state import damage_notices
+from hasys.config.state.damage_notices import Consequence
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util import damage_notices
-from hasys.util.damage_notices import Consequence
 from hasys.util.disk_reserve import Borrower
 from hasys.util.files import read_untrusted, replace_file, staging_files, sync_directory
 
