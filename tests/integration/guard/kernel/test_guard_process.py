@@ -9,6 +9,7 @@ import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
@@ -28,8 +29,9 @@ MAX_INTERRUPTION_SECONDS = 0.1
 
 
 @pytest.fixture
-def rig(tmp_path: Path) -> Iterator[GuardRig]:
-    with GuardRig(tmp_path) as new_rig:
+def rig() -> Iterator[GuardRig]:
+    """A server's run directory is in memory too. On a disk, a slow sync of the guard's state would delay a fence."""
+    with TemporaryDirectory(dir="/dev/shm") as directory, GuardRig(Path(directory)) as new_rig:
         yield new_rig
 
 
