@@ -36,31 +36,37 @@ class ConnectionReclaimer:
     def __init__(self, server: PostgresServer) -> None:
         self._server = server
         self._waiting_since: dict[tuple[int, str], float] = {}
+        self._count = 1
+        """The number of sessions to end at once. It doubles whenever clients take all the freed connections."""
 
     async def reclaim_if_stalled(self, error: QueryFailed) -> None:
-        """After a refused login, replace one session of a client with one of hasys if commits hang."""
+        """After a refused login, end sessions of clients to make room for one of hasys if commits hang."""
         if error.sqlstate != TOO_MANY_CONNECTIONS:
             return
         server = self._server
         own = {server.session.pid, server.sync_session.pid, server.shared_session.pid}
         titles = {pid: title for pid, title in server.read_process_titles().items() if pid not in own}
-        if (victim := self.select_session(titles, anyio.current_time())) is None:
+        if not (victims := self.select_sessions(titles, anyio.current_time())):
+            self._count = 1
             return
-        log.warning("commits hang and no connection is free; ending session %d (%s)", victim, titles[victim])
-        with suppress(ProcessLookupError):
-            os.kill(victim, signal.SIGTERM)
+        for victim in victims:
+            log.warning("commits hang and no connection is free; ending session %d (%s)", victim, titles[victim])
+            with suppress(ProcessLookupError):
+                os.kill(victim, signal.SIGTERM)
         session = server.sync_session if server.session.pid else server.session
         async for _ in Attempts(CONNECT_SECONDS, POLL_SECONDS):
             with suppress(QueryFailed):
                 await session.query("select")
+                self._count = 1
                 return
-        self._waiting_since.clear()  # A client was faster. Wait again, so that sessions do not end in a burst.
+        self._count = 2 * len(victims)
 
-    def select_session(self, titles: Mapping[int, str], now: float) -> int | None:
-        """Return the newest idle session, or else the newest waiting one. Return None unless a commit hangs."""
+    def select_sessions(self, titles: Mapping[int, str], now: float) -> list[int]:
+        """Return the newest idle sessions, and then the newest waiting ones. Return none unless a commit hangs."""
         waiting = [entry for entry in titles.items() if _WAITING.fullmatch(entry[1])]
         self._waiting_since = {entry: self._waiting_since.get(entry, now) for entry in waiting}
         if now < min(self._waiting_since.values(), default=now) + STALL_SECONDS:
-            return None
-        idle = [pid for pid, title in titles.items() if _IDLE.fullmatch(title)]
-        return max(idle or [pid for pid, _ in waiting], key=lambda pid: started_at(pid) or 0)
+            return []
+        idle = {pid for pid, title in titles.items() if _IDLE.fullmatch(title)}
+        candidates = idle.union(pid for pid, _ in waiting)
+        return sorted(candidates, key=lambda pid: (pid in idle, started_at(pid) or 0), reverse=True)[: self._count]
