@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import time
+from contextlib import nullcontext, suppress
 
 import asyncpg
 
@@ -22,22 +23,30 @@ PERIOD = 0.005
 PATIENCE = 0.5
 """The seconds for which a connection waits for a response."""
 _PATIENT_CONNECTIONS, _PATIENT_SECONDS = 3, 5.0
-"""The values for ``--patient``. On a busy machine, twenty logins at once can make each other time out forever."""
+"""The values for ``--patient``."""
+_SLOW_LOGINS, _SLOW_LOGIN_SECONDS = asyncio.Semaphore(2), 1.0
+"""The limits for logins to a server that is slow but reachable. Twenty at once can make each other time out forever."""
+_PORT = 5432
 _CONNECTION_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
 async def write(address: str, passwords: str, recorder: Recorder, patience: float = PATIENCE) -> None:
     """Insert rows over one connection forever, reconnecting after each failure."""
+    is_slow = False
     while True:
-        number = recorder.asked(time.monotonic_ns())
         try:
-            async with asyncio.timeout(patience):
-                session = await asyncpg.connect(
-                    host=address, user="postgres", database="postgres", passfile=passwords, ssl="prefer"
-                )
-        except _CONNECTION_ERRORS:
-            await asyncio.sleep(CONNECTIONS * PERIOD)
+            async with _SLOW_LOGINS if is_slow else nullcontext():
+                number = recorder.asked(time.monotonic_ns())
+                async with asyncio.timeout(max(patience, _SLOW_LOGIN_SECONDS) if is_slow else patience):
+                    session = await asyncpg.connect(
+                        host=address, user="postgres", database="postgres", passfile=passwords, ssl="prefer"
+                    )
+        except _CONNECTION_ERRORS as error:
+            async with asyncio.TaskGroup() as pause:
+                pause.create_task(asyncio.sleep(CONNECTIONS * PERIOD))
+                is_slow = isinstance(error, TimeoutError) and await _is_reachable(address)
             continue
+        is_slow = False
         try:
             while True:
                 async with asyncio.timeout(patience):
@@ -49,6 +58,15 @@ async def write(address: str, passwords: str, recorder: Recorder, patience: floa
             await asyncio.sleep(PERIOD)
         finally:
             session.terminate()
+
+
+async def _is_reachable(address: str) -> bool:
+    with suppress(OSError):
+        async with asyncio.timeout(CONNECTIONS * PERIOD):
+            _, stream = await asyncio.open_connection(address, _PORT)
+        stream.close()
+        return True
+    return False
 
 
 async def main() -> None:
