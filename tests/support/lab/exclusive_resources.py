@@ -20,7 +20,7 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 import yaml
@@ -119,7 +119,8 @@ class ProcessTracker:
         """Return the running processes of these programs. Unrelated processes are read only while they are new."""
         now = time.monotonic()
         processes = defaultdict[ExclusiveResource, set[Hashable]](set)
-        proc_dir = Path(f"/proc/{self.init}/root/proc")
+        proc_dir = f"/proc/{self.init}/root/proc"  # Path objects are too slow for forty samples a second.
+        is_suspended = cache(lambda path: _is_cgroup_frozen(path) or _is_cgroup_filtered(path))
         try:
             self._first_seen = {pid: self._first_seen.get(pid, now) for pid in os.listdir(proc_dir) if pid.isdecimal()}
         except OSError:  # The machine has lost power.
@@ -128,30 +129,51 @@ class ProcessTracker:
         for pid, first_seen in self._first_seen.items():
             if pid not in self._programs and now - first_seen > SETTLE_SECONDS:
                 continue
-            arguments = _read(proc_dir / pid / "cmdline")
+            arguments = _read(f"{proc_dir}/{pid}/cmdline")
             if not arguments:  # The process has exited.
                 continue
             if pid not in self._programs:
-                environment = _read(proc_dir / pid / "environ")
-                program = next((p for p in programs if p.matches(environment, arguments)), None)
+                program = _find_program(tuple(programs), _read(f"{proc_dir}/{pid}/environ"), arguments)
                 if program is None:
                     continue
                 self._programs[pid] = program
-            if not is_frozen(proc_dir / pid) and not is_filtered(proc_dir / pid):
+            if not is_suspended(_read_cgroup(f"{proc_dir}/{pid}")):
                 processes[self._programs[pid]].add((self.init, pid))  # PIDs restart from 1 at the next boot.
         return dict(processes)
 
 
+@lru_cache(maxsize=256)
+def _find_program(programs: tuple[Program, ...], environment: bytes, arguments: bytes) -> Program | None:
+    return next((program for program in programs if program.matches(environment, arguments)), None)
+
+
 def is_frozen(process: Path) -> bool:
-    """Return whether the process is in a frozen cgroup or below one. The kernel gives the path as the lab sees it."""
-    path = Path(cgroup.parse_membership(_read(process / "cgroup").decode(), None))
-    return any(cgroup.is_frozen(f"{_cgroup_root()}{part}") for part in (path, *path.parents))
+    """Return whether the process is in a frozen cgroup or below one."""
+    return _is_cgroup_frozen(_read_cgroup(process))
 
 
 def is_filtered(process: Path) -> bool:
     """Return whether the kernel lists the filter of a stopping group for the process's cgroup or its parent."""
-    path = Path(cgroup.parse_membership(_read(process / "cgroup").decode(), None))
-    return any(_has_filter(f"{_cgroup_root()}{part}") for part in (path, path.parent) if part.name)
+    return _is_cgroup_filtered(_read_cgroup(process))
+
+
+def _read_cgroup(process: Path | str) -> str:
+    """Return the cgroup of a process. The kernel gives the path as the lab sees it."""
+    return cgroup.parse_membership(_read(f"{process}/cgroup").decode(), None)
+
+
+@cache
+def _list_directories(path: str) -> list[str]:
+    """Return the directory of a cgroup and those of its ancestors, without the root."""
+    return [f"{_cgroup_root()}{part}" for part in (Path(path), *Path(path).parents) if part.name]
+
+
+def _is_cgroup_frozen(path: str) -> bool:
+    return any(_read(f"{directory}/cgroup.freeze") == b"1\n" for directory in _list_directories(path))
+
+
+def _is_cgroup_filtered(path: str) -> bool:
+    return any(map(_has_filter, _list_directories(path)[:2]))
 
 
 def _has_filter(path: str) -> bool:
@@ -181,8 +203,9 @@ _BPF_PROG_GET_FD_BY_ID, _BPF_OBJ_GET_INFO_BY_FD, _BPF_PROG_QUERY = 13, 15, 16
 _cgroup_root = cache(cgroup.mount_point)
 
 
-def _read(file: Path) -> bytes:
+def _read(file: Path | str) -> bytes:
     try:
-        return file.read_bytes()
+        with open(file, "rb", buffering=0) as content:
+            return content.readall()
     except OSError:
         return b""
