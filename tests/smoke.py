@@ -17,6 +17,8 @@ EXCLUSIVE = (
     "tests/integration/guard/kernel/test_guard_process.py::test_guard_restart_interrupts_no_address_and_kills_no_process",
     "tests/integration/reconciler/kernel/test_agent_guard.py::test_agent_reconnects_to_restarted_guard",
     # An upper bound on elapsed time is part of what these tests prove.
+    "tests/e2e/demo/test_lab_demo.py::test_demo_shows_failover_and_succeeds_in_time",
+    "tests/e2e/failover/test_failover_processes.py::test_switchover_moves_group_gracefully",
     "tests/integration/reconciler/kernel/test_agent_process.py::test_switchover_source_releases_address_within_milliseconds",
     "tests/integration/reconciler/kernel/test_agent_process.py::test_switchover_target_adds_address_before_permit",
     "tests/integration/reconciler/kernel/test_agent_process.py::test_32_groups_of_three_resources_start_within_seconds",
