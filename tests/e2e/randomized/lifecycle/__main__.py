@@ -92,10 +92,11 @@ def main() -> int:
     for name in names:
         _log(f"topology {name}, seed {options.seed}")
         began, records = time.monotonic(), Path("out") / f"lifecycle-{name}-{options.seed}"
+        dated_records = Path(f"{records}-{time.strftime('%H%M%S', time.gmtime())}")
         if options.administrator:
             violations = administrator.run_administrator(
                 TOPOLOGIES[name], options.data, options.seed,
-                script=script, seconds=60 * minutes / len(names), records=records, log=_log,
+                script=script, seconds=60 * minutes / len(names), records=dated_records, log=_log,
             )  # fmt: skip
             for violation in violations:
                 data = " ".join(f"--data {kind}" for kind in options.data)
@@ -104,7 +105,7 @@ def main() -> int:
             continue
         if options.lasting:
             series = Series(TOPOLOGIES[name], options.data, options.seed, _log, options.skip)
-            series.run(script, 60 * minutes / len(names), Path(f"{records}-{time.strftime('%H%M%S', time.gmtime())}"))
+            series.run(script, 60 * minutes / len(names), dated_records)
             status |= bool(series.violations)
             continue
         try:

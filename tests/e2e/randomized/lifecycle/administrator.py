@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 import re
-import shutil
 import signal
 import time
 import traceback
@@ -33,12 +32,12 @@ from tests.support.messages import pattern
 
 PATIENCE_SECONDS = 15.0
 """The time for which the administrator waits for the services after each step."""
-REPAIR_SECONDS = 600.0
+REPAIR_SECONDS = 300.0
 """The time within which the advice must lead to full redundancy, once every machine is on."""
-BATTERY_SECONDS = 300.0
+BATTERY_SECONDS = 180.0
 DATE_TOLERANCE_SECONDS = 5.0
 """The time by which the date in a prompt may be later than the first write that is lost."""
-_DARK_SECONDS, _ALONE_SECONDS, _CHOICE_SECONDS = 5.0, 10.0, 30.0
+_DARK_SECONDS, _ALONE_SECONDS, _CHOICE_SECONDS = 5.0, 10.0, 10.0
 _MAX_COMMANDS_IN_A_ROW = 3
 _FLAGS = re.compile(pattern("recover.not_confirmed", flags=re.compile(r"(--yes(?: --accept-loss)?)")))
 _UNSAVED = re.compile(pattern("recover.frozen_programs"))
@@ -369,14 +368,13 @@ def run_administrator(
     rng, end, violations, count = Random(seed), time.monotonic() + seconds, list[str](), 0
     put_back_count = 0
 
-    def schedule(administrator: Administrator) -> Iterator[str]:
+    def schedule(administrator: Administrator, steps: Sequence[str]) -> Iterator[str]:
         yield "repair"
-        yield from () if violations else script
+        yield from steps
         while time.monotonic() < end:
             yield administrator.draw_step()
         yield "repair"
 
-    shutil.rmtree(records, ignore_errors=True)
     for _ in Attempts(seconds, 0):
         with ExitStack() as stack:
             try:
@@ -387,7 +385,7 @@ def run_administrator(
                 continue
             administrator, taken = Administrator(world, rng), list[str]()
             try:
-                for step in schedule(administrator):
+                for step in schedule(administrator, () if count else script):
                     log(f"step {(count := count + 1)}: {step}")
                     taken.append(step)
                     administrator.run(step)
