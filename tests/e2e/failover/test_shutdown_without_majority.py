@@ -241,7 +241,8 @@ def test_frozen_program_that_hangs_in_its_stop_is_killed_and_reported() -> None:
 
 
 @pytest.mark.deep
-def test_group_with_a_connection_to_another_server_saves_its_state() -> None:
+@pytest.mark.parametrize("is_reachable", [False, True])
+def test_group_with_a_connection_to_another_server_saves_its_state(is_reachable: bool) -> None:
     with start_site() as site:
         client, first = site.lab.client, site.cluster.machine("n1")
         with client.spawn(sys.executable, "-ISc", SERVER, output=subprocess.PIPE).stdout as server:
@@ -251,7 +252,12 @@ def test_group_with_a_connection_to_another_server_saves_its_state() -> None:
             server.readline()
             site.cluster.wait_redundant("web", WAIT_SECONDS)
             (first.root / "run/loaded").unlink()
-            site.cut_off("n1", "n2")
+            if is_reachable:
+                site.lab.partition(["n1"], ["n2"], ["router"])
+                until(lambda: has_message(first.tail(), "frozen_stop.done"), WAIT_SECONDS, "the stop", every=1)
+                assert has_message(first.tail(), "guard_freeze.remote_lock", output=client.address())
+            else:
+                site.cut_off("n1", "n2")
             site.shut_down("n1", "n2")
         site.boot("n1", "n2")
         assert site.wait_for_start(site.cluster.wait_running("web", timeout=WAIT_SECONDS)) == ["isolated"]
