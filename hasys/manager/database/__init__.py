@@ -116,8 +116,8 @@ class Database:
             return summary
         return msg(
             "manager_database.damaged",
-            "{path} is damaged ({output}); stop the manager, and restore the file from a backup, or move it and "
-            "manager.serial away to start without users and history",
+            "{path} is damaged ({output}); stop the manager, remove manager.serial, and restore the file from a "
+            "backup or move it away to start without users and history",
             path=self._engine.url.database,
             output=summary,
         )
