@@ -120,7 +120,7 @@ unit: $(STAMP)  ## run only the unit tests of `make test`
 	@$(FAST) tests/unit $(ARGS)
 
 integration: test-setup  ## run the tests with real processes, sockets and servers that need no cluster, and the models
-	@$(FAST) $(INTEGRATION) $(ARGS)
+	@$(FAST) -n 3 $(INTEGRATION) $(ARGS)
 
 coverage: test-setup  ## tool: record which source files the tests without a cluster run, for `make test-changed`
 	@rm -rf out/coverage
@@ -445,7 +445,7 @@ $(BUILT): $(wildcard $(shell git ls-files web proto hasys/locale docs/reference 
 
 browser: test-setup $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
-	@$(PYTEST) -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
+	@$(PYTEST) -n 2 --dist loadfile -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
 
 pictures: test-setup web  ## tool: regenerate the screenshots of the web manager's manual (root)
 	@sh tools/debian.sh chromium-headless-shell
