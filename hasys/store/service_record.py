@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -119,7 +120,9 @@ class ServiceRecorder:
         self._keepalive_at = self._held_at = self._saved_at = self._sampled_at = -math.inf
         self._leaderless_at = clock()
         self._serving: set[str] = set()
+        self._starting: set[str] = set()
         self._current: set[str] = set()
+        self._write_lock = threading.Lock()
         self._replicas: dict[str, _Replica] = {}
         """The groups of which this node has a replica."""
         self._stale: set[str] | None = None
@@ -189,7 +192,7 @@ class ServiceRecorder:
             self._sampled_at, run_dir = self._clock(), self._config.run_dir
             serving = held & (await asyncio.to_thread(group_state_files.read, run_dir, GroupState.SERVING)).keys()
             started = serving or held & await asyncio.to_thread(list_started_groups, run_dir)
-        self._serving, current = serving, serving | self._list_current_standbys()
+        self._serving, self._starting, current = serving, held - serving, serving | self._list_current_standbys()
         self._record = record = replace(
             record,
             has_served=record.has_served or bool(serving),
@@ -204,15 +207,23 @@ class ServiceRecorder:
             await asyncio.to_thread(self._write, record)
 
     def close(self) -> None:
-        """Record that a retained group has not started, so that the next boot need not assume it."""
+        """Record whether groups have started since the last update.
+
+        The next store shows their dates to a competitor at once, and the next boot need not assume a start.
+        """
         record, at = self._saved, self._clock()
+        serving = group_state_files.read(self._config.run_dir, GroupState.SERVING) if self._starting else {}
+        if record and (times := dict.fromkeys(self._starting & serving.keys(), now().seconds)):
+            self._write(replace(record, has_served=True, data_times={**record.data_times, **times}))
+            return
         is_idle = self._keepalive is not None and not list_held_groups(self._keepalive)
         if record and record.may_serve_without and is_idle and self._held_at < at - RECENT_SECONDS < self._keepalive_at:
             self._write(replace(record, may_serve_without=()))
 
     def _write(self, record: ServiceRecord) -> None:
         try:
-            write(self._config.data_dir, record)
+            with self._write_lock:  # A cancelled update may still be writing.
+                write(self._config.data_dir, record)
         except OSError as e:
             log.warning("cannot write %s: %s", self._config.data_dir / FILE_NAME, e.strerror)
 

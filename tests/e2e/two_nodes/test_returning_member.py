@@ -10,6 +10,7 @@ from datetime import datetime
 
 import pytest
 
+from hasys.util import group_state_files
 from tests.support.lab.peer_replacement import SHOP_ADDRESS, Pair, running_pair, service_processes
 from tests.support.lab.router import ROUTER, Router
 from tests.support.messages import english, has_message, pattern
@@ -61,6 +62,13 @@ def abandon_recovery_on_n2(pair: Pair) -> tuple[set[int], float]:
     return written, recovered_at
 
 
+def wait_until_started(pair: Pair, node: str) -> None:
+    """Wait for the clients and for the end of the start, because a competitor stops a group that is still starting."""
+    pair.wait_for_clients()
+    run_dir, state = pair.machines[node].root / f"run/hasys/demo-{node}", group_state_files.GroupState.SERVING
+    pair.wait(lambda: group_state_files.read(run_dir, state).keys() == set(pair.groups), "the end of the start")
+
+
 def wait_for_question(pair: Pair) -> None:
     for node in ("n1", "n2"):
         pair.wait(lambda: has_message(show(pair, node, "status"), "survivor.competing"), "the choice")  # noqa: B023
@@ -76,7 +84,7 @@ def test_server_of_an_abandoned_recovery_does_not_replace_the_one_that_serves(ha
     with gateway_pair(has_database=has_database) as pair:
         written, recovered_at = abandon_recovery_on_n2(pair)
         pair.power_on("n1")
-        pair.wait_for_clients()
+        wait_until_started(pair, "n1")
         programs, watch = service_processes(pair.machines["n1"]), pair.lab.watch([SHOP_ADDRESS], ["n2"])
         pair.power_on("n2")
         wait_for_question(pair)
@@ -102,7 +110,7 @@ def test_writes_since_a_recovery_count_even_if_the_survivor_boots_first(chosen: 
         pair.lab.power_off("n1")
         on_n1 = read_journal(pair, "n1")
         pair.power_on("n2")
-        pair.wait_for_clients()
+        wait_until_started(pair, "n2")
         watch, on_n2 = pair.lab.watch([SHOP_ADDRESS], ["n1"]), read_journal(pair, "n2")
         pair.power_on("n1")
         wait_for_question(pair)

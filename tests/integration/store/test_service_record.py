@@ -94,6 +94,16 @@ def test_orderly_shutdown_proves_that_a_token_was_not_used(config: NodeConfig, s
     assert node.claim.served_without_peer == counts
 
 
+@pytest.mark.parametrize(("state", "is_dated"), [("starting", True), ("frozen", False)])
+def test_group_that_starts_just_before_the_store_exits_has_a_date(config, state: str, is_dated: bool) -> None:
+    node = Node(config)
+    node.observe(state)
+    group_state_files.write(config.run_dir, "web", GroupState.SERVING)
+    node.recorder.close()
+    node.reboot()
+    assert bool(node.claim.data_time) == is_dated
+
+
 def test_failed_group_may_have_writes_but_does_not_count_as_used(config: NodeConfig) -> None:
     node = Node(config)
     node.observe("failed")
