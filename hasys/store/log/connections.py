@@ -277,14 +277,14 @@ class Sender(asyncio.Protocol):
     def __init__(
         self,
         expected_peer: str,
-        hello: pb.Hello,
+        build_hello: Callable[[], pb.Hello],
         on_open: Callable[[], None],
         check_keys: Callable[[str, asyncio.BaseTransport], None] = lambda name, transport: None,
     ) -> None:
         self._check_keys = check_keys
         self._peer_name = expected_peer
         self.peer_ca = ""
-        self._hello = hello
+        self._build_hello, self._hello = build_hello, pb.Hello()
         self._on_open = on_open
         self._bulk_queue: deque[bytes] = deque()
         self._queued_bytes = 0
@@ -306,6 +306,7 @@ class Sender(asyncio.Protocol):
             return
         set_socket_options(transport)
         self._transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES, low=WRITE_LOW_BYTES)
+        self._hello = self._build_hello()  # Only now, because a dial to a machine that is booting takes seconds.
         self._transport.write(encode_frame(self._hello))
         self._on_open()
 

@@ -48,7 +48,7 @@ async def reports_removal(store: Member, address: str, tls: TlsContexts, timeout
             raise NotAMember(f"{name} has a later key generation")
 
     # Every store refuses a hello without a protocol version, so this cannot displace the local store's connection.
-    sender = Sender(store.name, pb.Hello(name=tls.config.name), lambda: None, check_keys)
+    sender = Sender(store.name, lambda: pb.Hello(name=tls.config.name), lambda: None, check_keys)
     try:
         with suppress(OSError):
             async with asyncio.timeout(timeout):

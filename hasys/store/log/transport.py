@@ -318,7 +318,7 @@ class Transport:
             path.redial.clear()
             sender = connections.Sender(
                 peer.name,
-                self._build_hello(peer.name, network),
+                lambda: self._build_hello(peer.name, network),
                 lambda: self._on_path_opened(peer, path),
                 self.check_keys,
             )

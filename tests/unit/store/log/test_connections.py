@@ -50,9 +50,17 @@ class FakeConnection:
 
 
 def connected_sender() -> tuple[Sender, FakeConnection]:
-    sender, connection = Sender("n2", pb.Hello(name="n1"), lambda: None), FakeConnection()
+    sender, connection = Sender("n2", lambda: pb.Hello(name="n1"), lambda: None), FakeConnection()
     sender.connection_made(cast(asyncio.Transport, connection))
     return sender, connection
+
+
+async def test_greeting_has_the_state_at_the_end_of_the_dial() -> None:
+    state, connection, frames = {"never_served": True}, FakeConnection(), []
+    sender, connection.write = Sender("n2", lambda: pb.Hello(name="n1", **state), lambda: None), frames.append
+    state["never_served"] = False
+    sender.connection_made(cast(asyncio.Transport, connection))
+    assert frames == [encode_frame(pb.Hello(name="n1"))]
 
 
 @proves("T24")
