@@ -29,6 +29,9 @@ CONNECT_SECONDS, POLL_SECONDS = 1.0, 0.005
 _CLIENT = r"postgres: (?!(?:.*: )?walsender ).* (?:\[local\]|\S+\(\d+\)) "
 _IDLE, _WAITING = re.compile(rf"{_CLIENT}idle"), re.compile(rf"{_CLIENT}.*waiting for [0-9A-F]+/[0-9A-F]+")
 
+_LOCKED_OUT = re.compile(rf"{_CLIENT}.* waiting")
+"""The title of a session that waits for a lock, such as that of a row whose commit hangs."""
+
 
 class ConnectionReclaimer:
     """Watches the commits of a primary through the titles of its processes."""
@@ -55,18 +58,23 @@ class ConnectionReclaimer:
                 os.kill(victim, signal.SIGTERM)
         session = server.sync_session if server.session.pid else server.session
         async for _ in Attempts(CONNECT_SECONDS, POLL_SECONDS):
-            with suppress(QueryFailed):
+            try:
                 await session.query("select")
                 self._count = 1
                 return
-        self._count = 2 * len(victims)
+            except QueryFailed as e:
+                error = e
+        if error.sqlstate == TOO_MANY_CONNECTIONS:
+            self._count = 2 * len(victims)
+        else:  # Further connections would not help.
+            self._waiting_since.clear()
 
     def select_sessions(self, titles: Mapping[int, str], now: float) -> list[int]:
-        """Return the newest idle sessions, and then the newest waiting ones. Return none unless a commit hangs."""
+        """If a commit hangs, choose among idle sessions, then lock waiters, then commits, each the newest first."""
         waiting = [entry for entry in titles.items() if _WAITING.fullmatch(entry[1])]
         self._waiting_since = {entry: self._waiting_since.get(entry, now) for entry in waiting}
         if now < min(self._waiting_since.values(), default=now) + STALL_SECONDS:
             return []
-        idle = {pid for pid, title in titles.items() if _IDLE.fullmatch(title)}
-        candidates = idle.union(pid for pid, _ in waiting)
-        return sorted(candidates, key=lambda pid: (pid in idle, started_at(pid) or 0), reverse=True)[: self._count]
+        newest = sorted(titles, key=lambda pid: started_at(pid) or 0, reverse=True)
+        candidates = [pid for kind in (_IDLE, _LOCKED_OUT, _WAITING) for pid in newest if kind.fullmatch(titles[pid])]
+        return candidates[: self._count]

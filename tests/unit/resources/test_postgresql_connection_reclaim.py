@@ -20,6 +20,7 @@ WAITING = f"{CLIENT} COMMIT waiting for 0/3000148"
         (WAITING, f"{CLIENT} idle", 2),
         (WAITING, "postgres: app shop [local] idle", 2),
         (WAITING, f"{CLIENT} idle in transaction", 1),
+        (WAITING, f"{CLIENT} UPDATE waiting", 2),
         (WAITING, "postgres: 15/main: walsender hasys 192.0.2.2(4000) idle", 1),
         (f"{CLIENT} COMMIT waiting for 0/3000200", f"{CLIENT} idle", None),
         (f"{CLIENT} UPDATE waiting", f"{CLIENT} idle", None),
@@ -32,14 +33,16 @@ def test_session_is_ended_only_if_one_commit_keeps_waiting(committer: str, other
 
 
 @pytest.mark.anyio
+@pytest.mark.parametrize("title", [WAITING, f"{CLIENT} UPDATE waiting"])
 @pytest.mark.parametrize(("faster_clients", "ended_count"), [(0, 1), (1, 3), (20, 63)])
-async def test_connection_is_regained_although_clients_take_freed_ones(monkeypatch, faster_clients, ended_count):
-    titles, ended, full = dict.fromkeys(range(1, 101), WAITING), [], QueryFailed("full", TOO_MANY_CONNECTIONS)
+async def test_connection_is_regained_although_clients_take_freed_ones(monkeypatch, title, faster_clients, ended_count):
+    titles, ended = dict.fromkeys(range(1, 101), title) | {1: WAITING}, []
+    full = QueryFailed("full", TOO_MANY_CONNECTIONS)
     server = Mock(read_process_titles=lambda: titles, session=Mock(pid=0))
 
     async def query(sql: str) -> None:
         if 100 - len(titles) <= faster_clients:
-            titles.update(dict.fromkeys(range(101 + len(ended), 201 + len(ended) - len(titles)), WAITING))
+            titles.update(dict.fromkeys(range(101 + len(ended), 201 + len(ended) - len(titles)), title))
             raise full
         server.session.pid = 1000
 
