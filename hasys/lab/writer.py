@@ -1,7 +1,8 @@
 """A client that inserts a row every few milliseconds and records which rows the database acknowledged.
 
 Twenty connections take turns. A connection that gets no response within half a second is replaced, so a recovered
-database is detected within 25 ms. Each row holds the unique number of its request in the recording.
+database is detected within 25 ms, or within a second if it had accepted connections without completing a login. Each
+row holds the unique number of its request in the recording.
 
 Usage: ``python -m hasys.lab.writer RECORD ADDRESS PASSWORDS [--patient]``
 """
