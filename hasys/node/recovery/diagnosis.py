@@ -44,6 +44,7 @@ MODE_WAIT_CODE = "placement.awaits_majority"
 RELEASE_WAIT_CODE = "placement.not_released"
 FAILED_HOLDER_CODE = "placement.token_on_failed_disk"
 DIVERGED_CODE = "recover.directories_diverged"
+UNUSABLE_DATA_CODE = "postgresql.data_incomplete"
 NO_AGENT_CODE = "placement.runs_without_agent"
 AGENT_WAIT_CODE = "placement.awaits_agent"
 NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
@@ -314,6 +315,10 @@ class _Diagnosis:
             if is_new := self._propose_confirm_off(node):
                 self._plan.expected += self._lossy_steps(group)
             return is_new
+        if UNUSABLE_DATA_CODE in codes:  # The group was forced to a replica that can never start, so no retry helps.
+            assignment = self._stored(group.name).status.assignment
+            if self._propose(*self._lossy_steps(group, unusable=assignment.node or assignment.last_node)):
+                return True
         accepted = list(self._accepted(group, Action.START, Action.RETRY, Action.SWITCHOVER))
         if safe := [replace(step, node=forecast.target) for step, forecast in accepted if not forecast.loss]:
             return self._propose(*safe)  # If all have failed, the fault is in the service, and force would not help.
@@ -366,9 +371,10 @@ class _Diagnosis:
                 )
                 yield replace(step, risks=(Risk(RiskKind.PRECONDITIONS, group.name, step.node, text),))
 
-    def _lossy_steps(self, group: api.GroupView) -> list[Step]:
+    def _lossy_steps(self, group: api.GroupView, unusable: str = "") -> list[Step]:
         """Return the step that starts the group from an outdated replica, unless the operator must choose."""
         forecasts = {step.node: forecast for step, forecast in self._accepted(group, Action.FAILOVER)}
+        forecasts.pop(unusable, None)
         nodes = [name for name, forecast in forecasts.items() if forecast.loss and self._nodes[name].state == "Ready"]
         if not nodes or any(Step(Action.FAILOVER, group.name, name) in self._request.tried for name in group.nodes):
             return []

@@ -110,6 +110,7 @@ def summarize(plan: Plan) -> str:
 ALL, WEB, TO_N2 = Request(), Request("web"), Request("web", "n2")
 RETRIED = Request(tried=[Step(Action.RETRY, "web", "n1")])
 MAY_HOLD = reason("placement.lost_holder", node="n1")
+UNUSABLE = reason(diagnosis.UNUSABLE_DATA_CODE)
 BOTH_LOSE = "Failover:n1! Failover:n2!"
 CASES = {
     "running": (cluster("Running", "Switchover:n2"), TO_N2, "nothing"),
@@ -126,6 +127,12 @@ CASES = {
     "failed": (cluster("Failed", "Retry:n1 Switchover:n2"), ALL, "Retry n1"),
     "failed again": (cluster("Failed", "Retry:n1 Switchover:n2"), RETRIED, "Switchover n2"),
     "a broken program costs no data": (cluster("Failed", "Retry:n1 Failover:n2!"), RETRIED, "stuck"),
+    "forced to unusable data": (
+        cluster("Failed", "Retry:n1 Failover:n1 Failover:n2!", why=UNUSABLE),
+        ALL,
+        "Failover n2 DataLoss",
+    ),
+    "only unusable data": (cluster("Failed", "Retry:n1 Failover:n2!", n2="Lost", why=UNUSABLE), RETRIED, "stuck"),
     "drained node has the data": (cluster("Stopped", "Failover:n2!", n1="Drained"), ALL, "Undrain n1"),
     "precondition": (cluster("Blocked", "Failover:n2", n1="Lost"), ALL, "Failover n2 Preconditions"),
     "outdated": (cluster("Blocked", "Failover:n2!", n1="Lost"), ALL, "Failover n2 DataLoss"),
@@ -276,6 +283,7 @@ def test_messages_on_which_decisions_depend_have_their_arguments() -> None:
         },
         **{code: {} for code in (*observation.OTHERS_ALIVE_CODES, diagnosis.MODE_WAIT_CODE)},
         diagnosis.SITE_WAIT_CODE: {"names": "x"},
+        diagnosis.UNUSABLE_DATA_CODE: {},
         observation.HELD_CODE: {},
         observation.LOSS_CODE: {"reason": "x"},
     }
