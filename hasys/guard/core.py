@@ -347,6 +347,8 @@ class Guard:
                     self.apply(self._freezer.freeze(groups, reason))
                 case lease.Thaw(permit):
                     self._thaw(permit)
+                case lease.StopFrozen(group):
+                    self._freezer.stop(group)
                 case lease.SetBuckets():
                     self._fence_revoked_groups(self.filters.buckets.apply(effect))
                 case lease.LeaseValidityChanged(valid):

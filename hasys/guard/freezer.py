@@ -80,7 +80,7 @@ class Freezer:
         holder, now = self._deps.holder, self._deps.clock()
         if group not in holder.frozen:
             return
-        frozen, ttl, entries = holder.frozen[group], holder.granted_ttl, self._state.persistent.plans[group].entries
+        frozen, ttl = holder.frozen[group], holder.granted_ttl
         end_at = now + FreezeScope.STALLS.limit(ttl, has_stalled=holder.history.has_stalled(now, ttl))
 
         def on_result(lock: str, *, is_overdue: bool = False) -> None:
@@ -95,36 +95,39 @@ class Freezer:
                 if is_overdue:
                     frozen.fence_at = end_at
                 else:
-                    self._deps.loop.call_at(end_at, lambda: self._await_lock_server(group, frozen, cgroups))
+                    self._deps.loop.call_at(end_at, lambda: self._await_lock_server(group, frozen))
 
         timer = self._deps.loop.call_at(
             now + LOCK_SEARCH_SECONDS, lambda: on_result(os.strerror(errno.ETIME), is_overdue=True)
         )
-        directories = {entry.resource for entry in entries if isinstance(entry, FuseEntry)}  # They only replicate.
-        cgroups = [e.path for e in entries if isinstance(e, CgroupEntry) and e.resource not in directories]
-        self._deps.find_remote_lock(cgroups, on_result)
+        self._deps.find_remote_lock(self._list_program_cgroups(group), on_result)
 
-    def _await_lock_server(self, group: str, frozen: FrozenGroup, cgroups: Collection[str]) -> None:
+    def _list_program_cgroups(self, group: str) -> list[str]:
+        entries = self._state.persistent.plans[group].entries
+        directories = {entry.resource for entry in entries if isinstance(entry, FuseEntry)}  # They only replicate.
+        return [e.path for e in entries if isinstance(e, CgroupEntry) and e.resource not in directories]
+
+    def _await_lock_server(self, group: str, frozen: FrozenGroup) -> None:
         """Keep the connections until a server can learn of their end, because TCP never repeats a reset."""
 
         def on_result(lock: str) -> None:
-            if lock:
-                self._release_locks(group, frozen, cgroups)
-            else:
+            if not lock:
                 retry_at = self._deps.clock() + PROBE_INTERVAL_SECONDS
-                self._deps.loop.call_at(retry_at, lambda: self._await_lock_server(group, frozen, cgroups))
+                self._deps.loop.call_at(retry_at, lambda: self._await_lock_server(group, frozen))
+            elif self._is_still_frozen(group, frozen):
+                self.stop(group)
 
         if self._is_still_frozen(group, frozen):
-            self._deps.find_reachable_lock(cgroups, on_result)
+            self._deps.find_reachable_lock(self._list_program_cgroups(group), on_result)
 
-    def _release_locks(self, group: str, frozen: FrozenGroup, cgroups: Collection[str]) -> None:
-        """Reset the group's connections and have it stopped in order. Fence it if a lock may remain."""
-        if not self._is_still_frozen(group, frozen):
+    def stop(self, group: str) -> None:
+        """Reset a frozen group's connections and have it stopped in order. Fence it if a lock may remain."""
+        if (frozen := self._deps.holder.frozen.get(group)) is None:
             return
         # The programs would rely on the locks that they are about to lose, so they must never serve again.
         self._deps.holder.begin_frozen_stop(group, self._deps.clock())
         frozen.fence_at = self._deps.clock() + LOCK_SEARCH_SECONDS
-        self._deps.log(f"resetting the connections of {group}: {frozen.reason}")
+        self._deps.log(f"resetting the connections of {group}, which must stop: {frozen.reason}")
 
         def on_released(remaining_lock: str) -> None:
             if self._is_still_frozen(group, frozen):
@@ -132,7 +135,7 @@ class Freezer:
                 if not remaining_lock:
                     self._request_stop(group, frozen)
 
-        self._deps.release_remote_locks(cgroups, on_released)
+        self._deps.release_remote_locks(self._list_program_cgroups(group), on_released)
 
     def _request_stop(self, group: str, frozen: FrozenGroup) -> None:
         """Repeat the request, because the agent that follows the freeze may not be connected yet."""

@@ -262,7 +262,7 @@ class GatewayRights:
                 del self._expired[group]
                 self.interrupted.add(group)
                 reason = msg("gateway.no_leader_for_thaw", "without a leader, the group can only start anew")
-                effects += holder.revoke_group(group, reason)
+                effects += holder.stop_frozen_group(group, reason)
         return effects
 
     def _update_records(self, now: float) -> None:

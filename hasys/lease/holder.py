@@ -40,6 +40,7 @@ from hasys.lease.holder_actions import (
     OverrideRenewalStopped,
     Permit,
     Revoke,
+    StopFrozen,
     Thaw,
 )
 from hasys.lease.holder_farm_buckets import FarmInstances
@@ -365,20 +366,32 @@ class LeaseHolder:
         return effects
 
     def _thaw_or_revoke_by_grant(self, grant: Grant, until: float, now: float) -> list[Effect]:
-        """Thaw the frozen groups that no other node has run, and give up those that one may have run or will run."""
+        """Thaw the frozen groups that no other node has run, and give up those that belong to another node.
+
+        The rest must start anew, but may well have the latest data, so they are stopped in order.
+        """
         effects: list[Effect] = []
         for group, frozen in list(self.frozen.items()):
             key = group, frozen.held.epoch
             is_named = any(named[:2] == key for named in grant.groups)
-            # The epoch of a takeover belongs to no assignment, even if the numbers are equal.
-            if frozen.held.override is not None or not (is_named or key in grant.withheld):
+            if frozen.held.override is not None:  # Its epoch belongs to no assignment, even if the numbers are equal.
+                effects += self.stop_frozen_group(group, _describe_revocation(grant))
+            elif not (is_named or key in grant.withheld):
                 effects.append(self._revoke_frozen_group(group, _describe_revocation(grant)))
             elif is_named and grant.undisputed is not None and until - self.fence_budget > now:
                 if not frozen.is_covered_by(grant.undisputed, now):
-                    effects.append(self._revoke_frozen_group(group, _DISPUTED))
+                    effects += self.stop_frozen_group(group, _DISPUTED)
                 elif group not in self.contested:
                     effects += self._thaw(group, until)
         return effects
+
+    def stop_frozen_group(self, group: str, reason: str) -> list[Effect]:
+        """Rule out that a frozen group continues, and have it stopped in order, so that it can save its state."""
+        frozen = self.frozen.get(group)
+        if frozen is None or frozen.is_stopping:
+            return []
+        frozen.is_stopping, frozen.reason = True, concat(frozen.reason, "; ", reason)
+        return [StopFrozen(group)]
 
     def begin_frozen_stop(self, group: str, now: float) -> None:
         """Record that a frozen group is thawed only to stop, or that its stop makes progress.
@@ -586,7 +599,7 @@ class LeaseHolder:
         effects: list[Effect] = []
         for group, epoch in self._tokens.owned.items():
             in_use = group in self._held or group in self.epochs.fencing or self._tokens.dropping.get(group) == epoch
-            if group in own or in_use:
+            if group in own or in_use or group in self.frozen:
                 continue
             plan = self.epochs.plans.get(group)
             if plan is not None:

@@ -60,6 +60,13 @@ class Thaw:
 
 
 @value_class
+class StopFrozen:
+    """Have the programs of a frozen group stopped in order, and then call ``LeaseHolder.revoke_group``."""
+
+    group: str
+
+
+@value_class
 class LeaseValidityChanged:
     """The node's lease became valid or expired. A node can have a lease that names no group."""
 
@@ -136,6 +143,7 @@ Effect = (
     | Revoke
     | Freeze
     | Thaw
+    | StopFrozen
     | LeaseValidityChanged
     | GrantIgnored
     | OverrideRenewalStopped

@@ -3,6 +3,7 @@
    Node A ran the group at epoch 1 and is frozen. Its programs must never continue after node B has run the group. The
    lease rules, which keep both from running at once, are assumed: B starts nothing while a grant or a lock of A is
    valid. The model has no clocks. "B's override age covers the freeze" is the flag b_clean.
+   FENCED includes a stop in order, which frozen_stop.pml lets begin at any time.
 
    BREAK=1: a grant of the same epoch is taken as proof
    BREAK=2: a restarted guard of B claims to have had no override

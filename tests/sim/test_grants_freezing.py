@@ -138,6 +138,15 @@ def test_override_on_another_node_prevents_the_thaw(witness):
     assert witness.machines["n2"].run_dir.released_epochs == {"web": 1}
 
 
+def test_reboot_of_the_standby_ends_the_freeze_with_an_orderly_stop(witness):
+    lose_majority(witness)
+    witness.machines["n1"].guard.stop()
+    witness.start_guard("n1", wiped=True)
+    witness.heal()
+    run_for(witness, 4.0)
+    assert (witness.world.stopped_in_order, witness.world.thaw_count) == (["n2"], 0)
+
+
 def test_leader_must_wait_for_the_other_guards(witness, monkeypatch):
     monkeypatch.setattr(f"{Grantor.__module__}.OBJECTION_TTLS", 0)
     with pytest.raises(Violation, match="was thawed"):
@@ -192,6 +201,18 @@ def test_gateway_survivor_continues_after_a_stun(gateway):
     assert outcome(gateway) == ("n2", 1)
 
 
+def test_frozen_survivor_is_stopped_in_order_when_its_peer_returns(gateway):
+    gateway.set_power("n1", on=False)
+    gateway.wait_until_active("n2")
+    gateway.set_cable("n2")
+    gateway.set_power("n1", on=True)
+    stun(gateway, "n2", 2.0)
+    gateway.repair_everything()
+    gateway.wait_until_armed()
+    gateway.assert_writes_are_acknowledged()
+    assert (gateway.world.stopped_in_order, gateway.world.thaw_count) == (["n2"], 0)
+
+
 @pytest.mark.parametrize("freezes", [True, False])
 def test_gateway_pair_without_a_leader_restarts_the_group_after_a_switch_reboot(gateway, freezes):
     gateway.world.freezes_groups = freezes
@@ -203,6 +224,7 @@ def test_gateway_pair_without_a_leader_restarts_the_group_after_a_switch_reboot(
     gateway.separate_stores()
     assert gateway.wait_until_active("n1") < 4.0
     gateway.assert_writes_are_acknowledged()
+    assert gateway.world.stopped_in_order == ["n1"] * freezes
     gateway.repair_everything()
     gateway.wait_until_armed()
     assert outcome(gateway) == ("n1", 0)

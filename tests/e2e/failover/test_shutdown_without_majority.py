@@ -191,6 +191,19 @@ def test_group_starts_with_the_saved_state_on_a_machine_that_has_not_rebooted() 
 
 
 @pytest.mark.deep
+@pytest.mark.parametrize("topology", ["gateway", "witness"])
+def test_state_is_saved_if_the_standby_reboots_during_the_freeze(topology: str) -> None:
+    with start_site(topology) as site:
+        site.cut_off(*site.cluster.members)
+        (site.cluster.machine("n1").root / "run/loaded").unlink()
+        site.shut_down("n2")
+        site.lab.power_on("n2")
+        site.lab.heal()
+        assert site.wait_for_start(site.cluster.wait_redundant("web", WAIT_SECONDS)) == ["isolated"]
+        site.wait_for_event("lease.disputed")
+
+
+@pytest.mark.deep
 def test_saved_state_is_used_if_the_standby_has_stayed_up() -> None:
     with start_site() as site:
         site.cut_off("n1", "n2")

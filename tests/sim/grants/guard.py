@@ -22,6 +22,7 @@ from hasys.lease.holder_actions import (
     Revoke,
     SetBuckets,
     StaleEpoch,
+    StopFrozen,
     Thaw,
     TokenAcquired,
     TokenDropped,
@@ -36,6 +37,8 @@ from tests.sim.grants.state import ClusterState
 from tests.sim.grants.world import Clock, Violation, World
 
 Work = Callable[[], Iterator[None]]
+FROZEN_STOP_SECONDS = 0.5
+"""How long a stop that the holder requests takes. Several grants arrive meanwhile."""
 
 
 @dataclass
@@ -280,6 +283,8 @@ class Guard:
                     if group in self.run_dir.frozen:
                         self.run_dir.frozen.remove(group)
                         self.world.thaw(group, self.node, last_holder)
+                case StopFrozen(group) if group in self.holder.frozen:
+                    self.stop_in_order(group)
                 case SetBuckets():
                     yield from self.set_buckets(effect)
                 case OverrideRenewalStopped(group, epoch):
@@ -354,6 +359,17 @@ class Guard:
             yield from self.apply_effects(self.holder.revoke_group(group, "stopped"))
         else:
             self.thaw_to_stop(group)
+
+    def stop_in_order(self, group: str) -> None:
+        frozen = self.holder.frozen[group]
+
+        def finish() -> Iterator[None]:
+            if self.holder.frozen.get(group) is frozen:
+                self.world.stopped_in_order.append(self.node)
+                yield from self.apply_effects(self.holder.revoke_group(group, "stopped"))
+
+        self.thaw_to_stop(group)
+        self.world.at(self.world.now + FROZEN_STOP_SECONDS, lambda: self.execute(finish))
 
     def thaw_to_stop(self, group: str) -> None:
         self.thawed_to_stop.add(group)

@@ -59,6 +59,8 @@ class World:
     stops_frozen_groups: float = 0.0
     """The probability that an agent has a frozen group thawed to stop it, each time that it looks at the group."""
     thaw_count: int = 0
+    stopped_in_order: list[str] = field(default_factory=list)
+    """The node of each frozen group that its holder has had stopped instead of fenced."""
     last_holders: dict[str, str] = field(default_factory=dict)
     """The node on which each group was active last."""
 

@@ -96,7 +96,7 @@ def test_frozen_group_delays_no_other_node_and_keeps_its_epoch(frozen: GuardHarn
         (LONG, {"web": (1, 7)}, "running"),
         (LONG, {"web": (1, 8)}, "running"),
         (None, {"web": (1, 7)}, "frozen"),
-        (0.5, {"web": (1, 7)}, "fenced"),
+        (0.5, {"web": (1, 7)}, "frozen"),
         (LONG, {"web": (3, 7)}, "fenced"),
         (LONG, {}, "fenced"),
     ],
@@ -106,6 +106,23 @@ def test_only_an_undisputed_grant_of_the_same_epoch_thaws(frozen: GuardHarness, 
     frozen.grant(undisputed, **groups)
     assert state_of(frozen) == expected
     assert frozen.machine.agents_killed == 1
+
+
+@pytest.mark.parametrize("has_agent", [True, False])
+def test_disputed_group_is_stopped_in_order_after_its_connections_are_reset(frozen: GuardHarness, has_agent) -> None:
+    resets = []
+    frozen.guard.deps.release_remote_locks = lambda cgroups, on_done: resets.append(on_done)
+    frozen.grant(0.5, web=(1, 7))
+    frozen.grant(0.5, web=(1, 7))
+    assert (len(resets), frozen.events("stop")) == (1, [])
+    resets[0]("")
+    frozen.grant(LONG, web=(1, 7))
+    assert (state_of(frozen), bool(frozen.events("stop"))) == ("frozen", True)
+    if has_agent:
+        frozen.guard.thaw_to_stop("web", SCRIPTS)
+    pass_time(frozen, int(AGENT_SECONDS) + 1)
+    frozen.grant(0.5, web=(1, 7))
+    assert (APP.path in frozen.machine.existing) == has_agent
 
 
 def test_thaw_is_reported_to_the_agent_and_the_store(frozen: GuardHarness) -> None:
