@@ -91,7 +91,7 @@ class Guard:
         self.agent_connected = False
         self.agent_seen_at = deps.clock()
         """When the agent last showed that it is responsive."""
-        self.agent_connected_at = -math.inf
+        self.agent_connected_at = self._agent_killed_at = -math.inf
         self._ping_due_at = math.inf
         self.networks: tuple[InterfaceFault, ...] | None = None  # None until an agent reports them
         self.releasing: set[str] = set()
@@ -344,6 +344,7 @@ class Guard:
                 case lease.Revoke():
                     revoked.append(effect)
                 case lease.Freeze(groups, reason):
+                    self._expect_agent_restart()
                     self.apply(self._freezer.freeze(groups, reason))
                 case lease.Thaw(permit):
                     self._thaw(permit)
@@ -441,6 +442,7 @@ class Guard:
     # ---- Fencing
     def _fence_revoked_groups(self, revoked: list[lease.Revoke]) -> None:
         if revoked:
+            self._expect_agent_restart()
             self.fences.begin([(r.group, r.epoch) for r in revoked], revoked[0].reason)
 
     def _block_groups(self, groups: Iterable[str]) -> None:
@@ -522,8 +524,14 @@ class Guard:
         elif self.persistent_state.level >= cluster_level.STEP_ASIDE:
             self.apply(self.step_aside.yield_groups(tiebreaker, self.now()))
 
+    def _expect_agent_restart(self) -> None:
+        """A fence or a freeze kills a healthy agent. The other groups must not pay if its successor starts slowly."""
+        if self.agent_connected and self.now() - self.agent_seen_at < self.deps.agent_grace / 2:
+            self._agent_killed_at = self.now()
+
     def _is_agent_restarting(self) -> bool:
-        announced_at = self.deps.agent_restart_announced_at()
+        killed_at = -math.inf if self.agent_connected else self._agent_killed_at
+        announced_at = max(self.deps.agent_restart_announced_at(), killed_at)
         return self.agent_connected_at < announced_at <= self.now() < announced_at + agent_restart.GRACE_SECONDS
 
     def _check_for_clones(self, detector: CloneDetector) -> None:

@@ -334,3 +334,17 @@ def test_group_that_runs_again_is_not_thawed_to_stop(frozen: GuardHarness) -> No
         frozen.guard.thaw_to_stop("web", SCRIPTS)
     assert state_of(frozen) == "running"
     assert not frozen.machine.without_network
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(30, "running"), (62, "fenced")])
+def test_slow_successor_of_an_agent_that_the_guard_has_killed_fences_nothing(seconds: int, expected: str) -> None:
+    harness = serving()
+    harness.guard.agent_connected = True
+    pass_time(harness)
+    harness.guard.agent_connected = False
+    harness.grant(LONG, web=(1, 7))
+    for _ in range(2 * seconds):
+        harness.guard.deps.holder.replaceable = ("web",)
+        harness.loop.advance(0.5)
+        harness.grant(web=(1, 7))
+    assert state_of(harness) == expected
