@@ -22,6 +22,7 @@ from hasys.placement import start_order
 from hasys.reconciler.groups.fence_plan_builder import to_start_order_step
 from hasys.reconciler.groups.firewall_bypasses import find_bypass
 from hasys.reconciler.groups.node_context import NodeContext
+from hasys.reconciler.groups.reporter import GroupReporter
 from hasys.reconciler.groups.resource_runner import STOP_CHECK_SECONDS, ResourceRunner, StopProgress
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import CgroupTarget, DriverContext, PermanentError, ResourceCondition, ResourceInstance
@@ -45,7 +46,7 @@ class FrozenStop:
         """The agent's own filter, which protects while it kills the programs after a crash of the guard."""
         self._runners: dict[str, ResourceRunner] = {}
         self._is_adopted = False
-        self._progress = StopProgress()
+        self._progress, self._reporter = StopProgress(), GroupReporter(plan.group, context)
         self._errors: dict[str, str] = {}
 
     @property
@@ -76,6 +77,8 @@ class FrozenStop:
             for runner in runners.values():
                 runner.adopted = not _has_processes(runner) or await runner.driver.adopt()
             self._is_adopted = True
+            cause = msg("frozen_stop.stopping", "stopping in order after a freeze")
+            self._reporter.report_stopping_resources(self._plan.epoch, runners, cause)  # A leader may be back.
         return ""
 
     async def _block_network(self) -> str:

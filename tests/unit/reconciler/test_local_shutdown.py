@@ -183,3 +183,11 @@ async def test_thawed_programs_are_killed_when_the_guard_dies(tmp_path: Path) ->
         node.agent.queue.wake("web")
         await anyio.sleep(0.1)
         assert sorted(node.take_actions()) == ["kill db", "kill site"]
+
+
+async def test_leader_learns_that_a_frozen_group_is_stopping(tmp_path: Path) -> None:
+    async with serving(tmp_path) as node:
+        node.freeze()
+        assert await node.shut_down() == "Succeeded"
+        reported = [item for report in node.agent.store.reports for item in report.statuses.items()]
+        assert {ref.name for ref, status in reported if status.state == "Stopping"} == {"db", "ip", "site"}
