@@ -113,8 +113,9 @@ INTEGRATION := tests/integration '--ignore-glob=*/kernel' tests/conformance test
 PYTEST = $(BIN)/pytest -q --durations=25 --junitxml=out/reports/$@.xml
 FAST = $(PYTEST) -n 2 --dist worksteal -m "not deep"
 
+# These tests only compute, so their timeout must not measure how busy the machine is. It still ends an endless loop.
 quick: $(STAMP)
-	@$(FAST) $(QUICK) $(ARGS)
+	@$(FAST) --timeout=900 $(QUICK) $(ARGS)
 
 unit: $(STAMP)  ## run only the unit tests of `make test`
 	@$(FAST) tests/unit $(ARGS)
