@@ -441,8 +441,9 @@ class Guard:
 
     # ---- Fencing
     def _fence_revoked_groups(self, revoked: list[lease.Revoke]) -> None:
-        if revoked:
+        if not self.persistent_state.running.isdisjoint(revoke.group for revoke in revoked):
             self._expect_agent_restart()
+        if revoked:
             self.fences.begin([(r.group, r.epoch) for r in revoked], revoked[0].reason)
 
     def _block_groups(self, groups: Iterable[str]) -> None:
