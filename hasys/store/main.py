@@ -35,7 +35,14 @@ from hasys.model.errors import HasysError
 from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.model.timing import Timing, format_seconds
 from hasys.portable import IS_WINDOWS, server
-from hasys.store import cluster_and_node_object_updates, cluster_policy, left_behind, peer_replacement, stand_in
+from hasys.store import (
+    cluster_and_node_object_updates,
+    cluster_policy,
+    left_behind,
+    peer_replacement,
+    service_record,
+    stand_in,
+)
 from hasys.store.cluster_policy import current_record
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
@@ -409,6 +416,8 @@ def report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
         is_competing = isinstance(error, CompeteWithSurvivor) and left_behind.schedule_competition(config, error)
         if isinstance(error, YieldToSite | CompeteWithSurvivor) and not is_competing:
             to_survivor = isinstance(error, CompeteWithSurvivor) or error.to_survivor
+            with contextlib.suppress(OSError):
+                service_record.fall_back_to_shared_times(config.data_dir)
             generations.schedule_yield(LogDirectory(config.data_dir), error.members, to_survivor=to_survivor)
             TakeoverCheck(config.takeover_check_file).delete_record()
         if isinstance(error, NodeReplaced):

@@ -64,6 +64,8 @@ class ServiceRecord:
     """For each group, the last time at which its data here was known to be current, in Unix seconds."""
     generation_time: int = 0
     """When this node entered the generation, in Unix seconds, or 0."""
+    shared_times: Mapping[str, int] = field(default_factory=dict)
+    """Like ``data_times``, but the last time at which all servers of the group were in sync."""
 
 
 def _parse(content: bytes) -> ServiceRecord:
@@ -84,6 +86,15 @@ def write(data_dir: Path, record: ServiceRecord) -> None:
     records.write(data_dir / FILE_NAME, dataclass_json.encode(record))
 
 
+def fall_back_to_shared_times(data_dir: Path) -> None:
+    """Date each replica back to before the split, because this node gives up its side. Raises ``OSError``.
+
+    Until it is replaced, the replica lacks what the other side has written since, however recent its own writes are.
+    """
+    if (record := read(data_dir)) is not None:
+        write(data_dir, replace(record, data_times=record.shared_times))
+
+
 def list_started_groups(run_dir: Path) -> set[str]:
     """Return the groups that may accept writes. In a failed group, the other resources can still be serving."""
     return {*group_state_files.read(run_dir, GroupState.SERVING), *group_state_files.read(run_dir, GroupState.FAILED)}
@@ -102,6 +113,8 @@ class _Replica(NamedTuple):
 
     is_in_sync: bool
     follows_active: bool
+    lagging: frozenset[str]
+    """The nodes of the group that are not in sync."""
 
 
 class ServiceRecorder:
@@ -193,15 +206,23 @@ class ServiceRecorder:
             serving = held & (await asyncio.to_thread(group_state_files.read, run_dir, GroupState.SERVING)).keys()
             started = serving or held & await asyncio.to_thread(list_started_groups, run_dir)
         self._serving, self._starting, current = serving, held - serving, serving | self._list_current_standbys()
+        is_settled = self._clock() - self._leaderless_at >= SETTLE_SECONDS
+        replicas = {
+            name: self._replicas[name] for name in current & self._replicas.keys() if is_settled and not unheard
+        }
+        shared = [name for name, replica in replicas.items() if replica.lagging.isdisjoint(servers)]
+        times = self._list_known_times(record) | dict.fromkeys(current, now().seconds)
         self._record = record = replace(
             record,
             has_served=record.has_served or bool(serving),
             served_without=tuple(sorted(without | unheard if started else without)),
             may_serve_without=tuple(sorted(pending)),
-            data_times=self._list_known_times(record) | dict.fromkeys(current, now().seconds),
+            data_times=times,
+            shared_times={n: at for n, at in record.shared_times.items() if n in times} | {n: times[n] for n in shared},
         )
         is_urgent, self._current = current != self._current, current
-        is_urgent |= self._saved is None or replace(self._saved, data_times=record.data_times) != record
+        saved = self._saved and replace(self._saved, data_times=times, shared_times=record.shared_times)
+        is_urgent |= saved != record or (self._saved or record).shared_times.keys() != record.shared_times.keys()
         if record != self._saved and (is_urgent or self._clock() - self._saved_at >= SAVE_SECONDS):
             self._saved, self._saved_at = record, self._clock()
             await asyncio.to_thread(self._write, record)
@@ -238,9 +259,8 @@ class ServiceRecorder:
         if (record := self._record) is None:
             return ServiceRecord(generation_id, True, tuple(servers), boot=self._boot)
         if record.generation_id != generation_id:
-            return ServiceRecord(
-                generation_id, boot=self._boot, data_times=record.data_times, generation_time=now().seconds
-            )
+            new = ServiceRecord(generation_id, boot=self._boot, generation_time=now().seconds)
+            return replace(new, data_times=record.data_times, shared_times=record.shared_times)
         return record
 
     def _observe_rights(self, assignments: Assignments | None) -> tuple[set[str], bool]:
@@ -285,6 +305,7 @@ class ServiceRecorder:
             if group and group.find_candidate(node) and data_of(group):
                 in_sync = is_in_sync(group, node)
                 is_served = group.record.phase in (Phase.RUNNING, Phase.DEGRADED) and group.assignment.node != node
-                self._replicas[name] = _Replica(in_sync, in_sync and is_served)
+                lagging = frozenset(entry.node for entry in group.candidates if not is_in_sync(group, entry.node))
+                self._replicas[name] = _Replica(in_sync, in_sync and is_served, lagging)
             else:
                 self._replicas.pop(name, None)

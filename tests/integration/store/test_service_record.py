@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.config import NodeConfig
 from hasys.config.state import records
@@ -120,6 +121,20 @@ def test_service_after_a_wrong_confirmation_counts_after_a_reboot(
     assert node.claim.may_outdate(node.claim.data_time + confirmed_after, is_survivor_unused=False) == competes
     assert not node.claim.may_outdate(0, is_survivor_unused=False), "an earlier version sends no time"
     assert node.recorder.claim_against("n2", GENERATION + 1).generation_time >= node.claim.data_time
+
+
+def test_side_that_yields_dates_its_data_back_to_the_last_time_in_sync(config: NodeConfig, monkeypatch) -> None:
+    node = Node(config, replace(ON_N2, phase=Phase.RUNNING))
+    monkeypatch.setattr(service_record, "now", lambda: Timestamp(seconds=1000 + int(node.time)))
+    node.time = 100.0
+    node.observe("idle", "n2", has_leader=True)
+    node.reboot()
+    node.time = 200.0
+    node.observe("serving")
+    assert node.claim.data_time == 1200
+    service_record.fall_back_to_shared_times(config.data_dir)
+    node.reboot()
+    assert node.claim.data_time == 1100
 
 
 def test_newest_group_does_not_hide_older_ones(config: NodeConfig) -> None:
