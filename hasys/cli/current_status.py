@@ -11,7 +11,7 @@ async def fetch_status(cluster: ClusterClient) -> api.StatusResponse:
     """Return the status, completed by the local guard if there is no majority."""
     current = await cluster.status()
     if not current.cluster.quorum and not IS_WINDOWS:
-        from hasys.node.recovery.quorum_override import merge_local_guard_status
+        from hasys.node.recovery.quorum_override import add_local_observation
 
-        await merge_local_guard_status(current)
+        await add_local_observation(current)
     return current

@@ -325,6 +325,11 @@ class NodeConfig:
         return self.data_dir / "last-known"
 
     @property
+    def event_outbox_file(self) -> Path:
+        """The events that this node has yet to commit (:mod:`hasys.reconciler.cluster.event_outbox`)."""
+        return self.data_dir / "uncommitted-events"
+
+    @property
     def quarantine_index_dir(self) -> Path:
         """The directory that lists this node's quarantined data (:mod:`hasys.config.state.quarantine`)."""
         return self.data_dir / "quarantine"

@@ -230,6 +230,7 @@ class Gateway:
             "standby": sorted(rights.standbys),
             "offered": sorted(rights.offered_groups),
             "awaiting_exclusion": sorted(g for g in rights.holder.tokens() if rights.awaits_exclusion(g, now)),
+            "excludes_in": lease.estimate_exclusion(now),
             "peer_standalone": sorted(rights.peer_standalone_groups),
             "sole_owner": sorted(filter(rights.records.is_durable, rights.records.desired)),
         }

@@ -13,6 +13,7 @@ from hasys.guard.core import Guard
 from hasys.guard.fence_plan_entries import CgroupEntry
 from hasys.guard.socket_server import Connection, RequestError
 from hasys.guard.state_file import AgentProcess
+from hasys.guard.two_node_takeover import has_unhealthy_interface
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.lease.holder_actions import StaleEpoch
 from hasys.linux import cgroup
@@ -236,6 +237,8 @@ class RequestHandler:
         parts, now = guard.deps, guard.now()
         valid, remaining, epoch = parts.holder.lease_status(now)
         health = guard.health()
+        is_cut_off = has_unhealthy_interface(guard.persistent_state.candidate_addresses, health.networks)
+        can_start = health.armed and guard.agent_connected and not is_cut_off
         return {
             "instance": self._instance,
             "armed": health.armed,
@@ -251,6 +254,10 @@ class RequestHandler:
             **({"gateway": guard.gateway.to_json()} if guard.gateway is not None else {}),
             "fault": guard.step_aside.fault.describe(parts.node),
             "peer_fault": guard.takeover.describe_peer_fault(now),
+            "silence": round(guard.takeover.measure_silence(now), 3),
+            "starts_in": guard.takeover.estimate_starts(now) if can_start else {},
+            "cut_off": is_cut_off,
+            "version": health.version,
             "yielded": {
                 group: guard.step_aside.causes.get(group) or guard.step_aside.fault.describe(parts.node)
                 for group in (guard.takeover.tiebreaker.yields.begun() if guard.takeover.tiebreaker else ())

@@ -15,7 +15,9 @@ from hasys.guard.fence_plan_entries import Address
 from hasys.guard.protocol import StandbyGroup
 from hasys.guard.state import GuardState
 from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.gateway_lease import SILENCE_TTLS
 from hasys.lease.gateway_rights import GatewayRights
+from hasys.lease.group_hold_rules import MAJORITY, HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
@@ -23,6 +25,8 @@ from hasys.model.timing import format_seconds
 
 CHECK_INTERVAL_SECONDS = 0.5
 """The interval between two checks for groups to take over."""
+OVERDUE_SECONDS = 5.0
+"""The time after which a start that was expected, and has not begun, is no longer announced."""
 _DISTANT_PAST = float("-inf")
 
 
@@ -136,6 +140,39 @@ class TwoNodeTakeover:
             return None
         is_ready = self._state.persistent.up_to_date and not self._holder.is_disarmed
         return tuple(sorted(self.standbys)) if is_ready else ()
+
+    def measure_silence(self, now: float) -> float:
+        """Return the seconds since another node was last heard in any way, or since this guard started."""
+        holder, by_gateway = self._holder, self._gateway.lease.applied_at if self._gateway else _DISTANT_PAST
+        return now - max(self.peer_seen_at, holder.answered_at, by_gateway, holder.claim_table.peer_changed_at)
+
+    def estimate_starts(self, now: float) -> dict[str, float]:
+        """Return the seconds until each group is expected to start here if the peer stays silent.
+
+        This only informs users. :meth:`check` and the lease holder decide.
+        """
+        holder, silence = self._holder, self.measure_silence(now)
+        is_silent = silence >= holder.granted_ttl * (0.25 if self._gateway else 1.0)  # Several beats are missing.
+        if holder.policy == MAJORITY or not is_silent:
+            return {}
+        until_isolated = holder.isolation_timeout - holder.measure_isolation(now)
+        if self._gateway is not None:
+            lease = self._gateway.lease
+            until_takeover = SILENCE_TTLS * lease.ttl - silence if lease.has_echoes(now) else _DISTANT_PAST
+        else:
+            until_takeover = holder.isolation_timeout - silence + (holder.ttl if self._locks is not None else 0.0)
+        wanted = {*(self.ready_groups(now) or ()), *holder.locks.claims} & self.standbys.keys()
+        starts = {group: until_takeover + self.standbys[group].outlives for group in wanted}
+        needs_lock = holder.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK)
+        for group in holder.idle_groups_with_token():
+            may_resume = not needs_lock or group in holder.locks.claims
+            starts[group] = until_isolated if may_resume else _DISTANT_PAST
+        excluded = {*self.suppressed, *holder.contested, *holder.stopped}
+        return {
+            group: max(0.0, seconds)
+            for group, seconds in starts.items()
+            if seconds > -OVERDUE_SECONDS and group not in excluded and not holder.is_group_held_or_releasing(group)
+        }
 
     def owns_whole_farm(self, farm: str, now: float) -> bool:
         """Return whether the policy gives this node every client of a farm that both nodes serve."""

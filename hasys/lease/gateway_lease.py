@@ -81,6 +81,15 @@ class PairLease:
         """Return whether a heartbeat of the peer was applied within the last TTL."""
         return now - self.applied_at < self.ttl
 
+    def estimate_exclusion(self, now: float) -> float | None:
+        """Return the seconds until a silent peer should be excluded, or None if the echoes do not promise that.
+
+        This only informs users.
+        """
+        due_at = max(self._silence_ends_at, self._echoes_complete_since + self._silence)
+        is_expected = self.until > now and self.has_echoes(now) and not self.is_lossy
+        return max(0.0, due_at - now) if is_expected and now < self._silence_ends_at + self._silence else None
+
     @property
     def shares_router(self) -> bool:
         """Whether both nodes know that they send through the same router."""

@@ -318,8 +318,11 @@ class LeaseHolder:
         Only the time since the guard started or last missed a deadline counts, except for a short stall of a node that
         was isolated before.
         """
-        since = max(now if self._awake_since is None else self._awake_since, self.answered_at)
-        return now - since >= self.isolation_timeout
+        return self.measure_isolation(now) >= self.isolation_timeout
+
+    def measure_isolation(self, now: float) -> float:
+        """Return the seconds that count toward :meth:`is_isolated`."""
+        return now - max(now if self._awake_since is None else self._awake_since, self.answered_at)
 
     # ------------------------------------------------------------------ Frozen groups
     def _try_to_freeze(self, group: str, reason: str, now: float) -> bool:

@@ -357,9 +357,8 @@ _REASONS = (
     ),
     EventReason(
         "OathSworn", C, "{node} is running {group} under a quorum override: {cause}",
-        meaning="resolve or failover --force was run without quorum, or a two-node policy applied. The group runs on "
-        "the node until quorum returns. The event is recorded when the store is available again, with the time at "
-        "which the override began.",
+        meaning="failover --force was run without quorum. The group runs on the node until quorum returns. A takeover "
+        "by a two-node policy is reported as FailoverStarted, and records this event only as a normal, internal one.",
         advice="Restore quorum.",
     ),
     EventReason(
@@ -368,9 +367,9 @@ _REASONS = (
         "node was suspended.",
     ),
     EventReason(
-        "OathAdopted", W, "{group} stays on {node}, which ran it under a quorum override: {cause}",
-        meaning="Quorum has returned and no other node is running the group. The group continues at a new epoch "
-        "without stopping.",
+        "OathAdopted", N, "{group} stays on {node}, which has been running it alone: {cause}",
+        meaning="The other members are back, and none of them is running the group. The group continues at a new "
+        "epoch without stopping.",
         measures="the time since the group was assigned to this node",
     ),
     EventReason(

@@ -23,6 +23,7 @@ from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.lone_history import LoneHistory
 from hasys.reconciler.cluster.persistent_object_cache import DiskCache
 from hasys.reconciler.cluster.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.cluster.store_client import StoreClient
@@ -54,6 +55,7 @@ from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files
 from hasys.util.cancellation import run_until_cancelled
+from hasys.util.group_state_files import GroupState
 from hasys.v1 import monitors_pb2 as mpb
 
 
@@ -76,7 +78,7 @@ class Components:
         self.groups: dict[str, GroupReconciler] = {}
         self.held_groups: set[str] = set()
         """The groups whose latest changes wait for a kind to load. They may have data that the cache does not show."""
-        self.reporter = Reporter(store, config.name)
+        self.reporter = Reporter(store, config.name, outbox_file=config.event_outbox_file)
         # A kind adds to these four when it is loaded.
         self.services = NodeServices()
         self.step_handlers: dict[NodeStep[..., Any], Callable[..., Any]] = {}
@@ -115,7 +117,17 @@ class Components:
         connect = partial(guard_client.connect, config.guard_socket)
         self.guard = GuardConnection(connect, os.getpid(), str(self.cgroup.path / AGENT_DIR), self._on_guard_change)
         split_brain = SplitBrainRecorder(config.data_dir / "aside", config.object_cache_file, config.name)
-        self.guard_reporter = GuardReporter(self.guard, store.report, config.name, split_brain)
+        states = {name: state for state in GroupState for name in group_state_files.read(config.run_dir, state)}
+        self.history = LoneHistory(
+            config.name,
+            cache,
+            self.guard,
+            self.reporter,
+            store.fetch_status,
+            lambda: bool(self.policy.mode.policy),
+            states,
+        )
+        self.guard_reporter = GuardReporter(self.guard, self.reporter.deliver, config.name, split_brain, self.history)
         self.member_sender = StoreMembershipSender(cache, self.guard, store.set_servers, config.me)
         if not config.me.has_store:  # On the other members, the store maintains the file.
             self.member_sender.on_servers_change = ClientServerListUpdater(config, targets_of(config.voters)).update
@@ -176,7 +188,7 @@ class Components:
             self.reporter.record_event,
             lambda: self.tasks.start_soon(self.monitors.send_metrics),
         )
-        serving = group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING)
+        serving = group_state_files.read(config.run_dir, GroupState.SERVING)
         return RoleFollower(dependencies, self.tasks, serving)
 
     def _on_policy_change(self) -> None:
@@ -209,6 +221,7 @@ class Components:
         self.guard_reporter.schedule_send()
         if group is None:
             self.member_sender.schedule_send()
+            self.history.schedule_send()
             self.standby_sender.schedule_send()
             for name in self.guard.groups_with_fence_plans() | self.guard.quorum_override_groups():
                 self.queue.wake(name)

@@ -11,6 +11,7 @@ import logging
 import os
 import signal
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -72,6 +73,7 @@ from hasys.resources.registry import DriverFactory
 from hasys.resources.virtual_ip.busy_connections import read_activity
 from hasys.util import group_state_files
 from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
+from hasys.util.group_state_files import GroupState
 from hasys.util.package_holds import PackageHolds
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
@@ -80,6 +82,8 @@ log = logging.getLogger(__name__)
 
 REANNOUNCE_REASONS = frozenset({"ForeignAddressRemoved", "OathEnded"})
 """The reasons of events after which network neighbors may associate an address with the wrong node."""
+SAVE_EVENTS_SECONDS = 1.0
+"""How long an agent that is stopped waits for the disk to take its uncommitted events."""
 WORKER_THREADS = 8
 """The number of threads for blocking calls, such as netlink requests (one at a time) and user lookups."""
 
@@ -184,7 +188,7 @@ class Agent(Components):
             connection_holds=self._connection_holds,
             has_leader=lambda: self.guard.leader_uptime() > 0,
             is_shutting_down=lambda: self._shutdown.has_begun,
-            record_state=partial(group_state_files.write, self.config.run_dir),
+            record_state=self._record_group_state,
             cleaner=cleaner,
             create_driver=drivers.create,
             replicas=self.replicas,
@@ -192,6 +196,15 @@ class Agent(Components):
             wake=self.queue.wake,
             on_group_start=self._drills.abort_for_group_start,
         )
+
+    def _record_group_state(self, name: str, state: GroupState) -> bool:
+        stop_cause = ""
+        if self._shutdown.has_begun:
+            stop_cause = msg("agent.stopped_for_shutdown", "{node} is shutting down", node=self.node)
+        elif name in self.context.local_stops:
+            stop_cause = msg("agent.stopped_locally", "an operator stopped it on {node}", node=self.node)
+        self.history.on_state(name, state, failure=self.groups[name].describe_failure(), stop_cause=stop_cause)
+        return group_state_files.write(self.config.run_dir, name, state)
 
     async def _execute_operations(self) -> None:
         rebuild = group_steps.rebuild.handled_by(lambda request: rebuild_replicas(request, self.node, self.services))
@@ -220,6 +233,7 @@ class Agent(Components):
             self._local_stops,
             executor.execute_without_store,
             self._shutdown.begin_or_poll,
+            lambda: self.monitors.last_metrics,
         )
         self.start(local, self._local_stops)
         await executor.run(self.store.watch_operations())
@@ -273,18 +287,19 @@ class Agent(Components):
         node, cache, store = self.node, self.cache, self.store
         self.start(self.addresses, self._connection_holds, self.queue, self.guard, self.reporter, self.outputs)
         self.start(self.disk_cache, self.guard_reporter, self.member_sender, self.policy, self.standby_sender)
-        self.start(self.monitors, self.readiness, self.networks, self._adoptions, self._supervision)
+        self.start(self.monitors, self.readiness, self.networks, self._adoptions, self._supervision, self.history)
         self.start(
             self._reboot_handler,
             self._proofs,
             self._inspections,
             DrillScheduler(node, cache, self._proofs.run_requested, store.report, self.reporter.record_event),
-            QuarantineReporter(node, self.quarantine, cache, store.report),
-            DamageWatcher(self.config, store.report),
+            QuarantineReporter(node, self.quarantine, cache, self.reporter.deliver),
+            DamageWatcher(self.config, self.reporter.deliver),
         )
         disk_space = DiskSpaceWatcher(self.config.data_dir, self.config.run_dir, self._record_node_event)
         self.metric_sources.append(disk_space.add_metrics)
         self.start(disk_space, ServiceReporter(self, self.context.local_stops))
+        self.tasks.start_soon(run_until_cancelled, "events", self.reporter.keep_events)
         self.tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
         self.tasks.start_soon(self._drills.start)
         self.tasks.start_soon(self._kinds.load_comparison)
@@ -396,5 +411,7 @@ async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event, agent: 
             stop_requested.set()
             await agent.roles.demote_before_exit()
             await agent.replicas.before_agent_exit()
+            with anyio.move_on_after(SAVE_EVENTS_SECONDS), suppress(OSError):
+                await agent.reporter.outbox.save()
             tasks.cancel_scope.cancel()
             return

@@ -63,11 +63,6 @@ def read(run_dir: Path, state: GroupState) -> dict[str, float]:
     return {name: entry.since for name, entry in entries.items() if entry is not None and entry.state is state}
 
 
-def backup_file(run_dir: Path, group: str) -> Path:
-    """Return the file that has a ``GroupBackupView`` while the agent cannot report the group's backups."""
-    return run_dir / "group-backups" / group
-
-
 def _read_record(file: Path) -> StateRecord | None:
     try:
         state, since = file.read_text().split()

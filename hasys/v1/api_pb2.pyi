@@ -33,6 +33,10 @@ class _ConsistencyEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Consisten
     """Includes every write acknowledged before the read began. Costs one round trip between the voters."""
     Stale: _Consistency.ValueType  # 1
     """Returns the state that the queried server has applied, however old. Needs no leader and no majority."""
+    Observed: _Consistency.ValueType  # 2
+    """For List: like Linearizable, but a member without a leader responds as for Stale, and adds the events that its
+    node has yet to commit. They come last, and have no name and no resource version.
+    """
 
 class Consistency(_Consistency, metaclass=_ConsistencyEnumTypeWrapper):
     """Selects how fresh the result of a read must be."""
@@ -41,6 +45,10 @@ Linearizable: Consistency.ValueType  # 0
 """Includes every write acknowledged before the read began. Costs one round trip between the voters."""
 Stale: Consistency.ValueType  # 1
 """Returns the state that the queried server has applied, however old. Needs no leader and no majority."""
+Observed: Consistency.ValueType  # 2
+"""For List: like Linearizable, but a member without a leader responds as for Stale, and adds the events that its
+node has yet to commit. They come last, and have no name and no resource version.
+"""
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
 
 @_typing.final
@@ -1041,10 +1049,13 @@ class ListResponse(_message.Message):
     OBJECTS_FIELD_NUMBER: _builtins.int
     RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
     MISSED_EVENTS_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
     resource_version: _builtins.int
     """The version from which to start a watch."""
     missed_events: _builtins.int
     """The number of events after the cursor that are no longer retained."""
+    member: _builtins.str
+    """With the consistency Observed: the responding member, if it has no leader."""
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Object]: ...
     def __init__(
@@ -1053,10 +1064,11 @@ class ListResponse(_message.Message):
         objects: _abc.Iterable[_objects_pb2.Object] | None = ...,
         resource_version: _builtins.int = ...,
         missed_events: _builtins.int = ...,
+        member: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["missed_events", b"missed_events", "objects", b"objects", "resource_version", b"resource_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["member", b"member", "missed_events", b"missed_events", "objects", b"objects", "resource_version", b"resource_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2476,6 +2488,8 @@ class ClusterView(_message.Message):
     DATA_TIMES_FIELD_NUMBER: _builtins.int
     OLDER_DATA_TIMES_FIELD_NUMBER: _builtins.int
     RIVAL_OLDER_DATA_TIMES_FIELD_NUMBER: _builtins.int
+    OBSERVED_FIELD_NUMBER: _builtins.int
+    UNCOMMITTED_EVENT_FIELD_NUMBER: _builtins.int
     DETECTION_FIELD_NUMBER: _builtins.int
     DETECTION_TIME_FIELD_NUMBER: _builtins.int
     ARBITER_FIELD_NUMBER: _builtins.int
@@ -2506,6 +2520,10 @@ class ClusterView(_message.Message):
     """
     member: _builtins.str
     """Without a majority: the responding member, if `GroupView.held_by` is complete for it. Otherwise empty."""
+    observed: _builtins.bool
+    """Without a majority: the status includes what the guard and the agent of `member` observe. Older members omit it."""
+    uncommitted_event: _builtins.str
+    """With `observed`: the ID of the newest event that this node has yet to commit. List the events when it changes."""
     arbiter: _builtins.str
     """Under the policy `arbiter`, the kind of its storage: disk, nfs, smb or s3."""
     policy_change: _builtins.str
@@ -2575,6 +2593,8 @@ class ClusterView(_message.Message):
         data_times: _abc.Mapping[_builtins.str, _timestamp_pb2.Timestamp] | None = ...,
         older_data_times: _abc.Mapping[_builtins.str, _timestamp_pb2.Timestamp] | None = ...,
         rival_older_data_times: _abc.Mapping[_builtins.str, _timestamp_pb2.Timestamp] | None = ...,
+        observed: _builtins.bool = ...,
+        uncommitted_event: _builtins.str = ...,
         detection: _objects_pb2.Detection | None = ...,
         detection_time: _duration_pb2.Duration | None = ...,
         arbiter: _builtins.str = ...,
@@ -2586,7 +2606,7 @@ class ClusterView(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent_voter", b"absent_voter", "arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "data_times", b"data_times", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "last_node", b"last_node", "leader", b"leader", "member", b"member", "name", b"name", "older_data_times", b"older_data_times", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "rival_older_data_times", b"rival_older_data_times", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent_voter", b"absent_voter", "arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "data_times", b"data_times", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "last_node", b"last_node", "leader", b"leader", "member", b"member", "name", b"name", "observed", b"observed", "older_data_times", b"older_data_times", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "rival_older_data_times", b"rival_older_data_times", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "uncommitted_event", b"uncommitted_event", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2693,6 +2713,7 @@ class NodeView(_message.Message):
     MAINTENANCE_FIELD_NUMBER: _builtins.int
     SITE_FIELD_NUMBER: _builtins.int
     MESSAGE_CODE_FIELD_NUMBER: _builtins.int
+    LOST_SINCE_FIELD_NUMBER: _builtins.int
     NETWORK_FAULTS_FIELD_NUMBER: _builtins.int
     DISK_FAILED_FIELD_NUMBER: _builtins.int
     AGENT_DOWN_FIELD_NUMBER: _builtins.int
@@ -2708,7 +2729,7 @@ class NodeView(_message.Message):
     site: _builtins.str
     """The node's site. If empty, it is the first site."""
     message_code: _builtins.str
-    """Identifies `message`: CertificateExpiring, PathFault, or empty. More may be added."""
+    """Identifies `message`: CertificateExpiring, PathFault, NoLeader, CutOff, or empty. More may be added."""
     disk_failed: _builtins.bool
     """The disk that holds the node's store is not writable."""
     agent_down: _builtins.bool
@@ -2744,6 +2765,10 @@ class NodeView(_message.Message):
         """The network paths to other nodes on which this node's heartbeats get no reply."""
 
     @_builtins.property
+    def lost_since(self) -> _timestamp_pb2.Timestamp:
+        """For a lost node: when it was last heard, if an event says so."""
+
+    @_builtins.property
     def network_faults(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The type of each fault in `networks`: UNSTEADY (just recovered), GATEWAY (the gateway does not respond), SILENT (no
         host responds) or LINK (the interface is down or has no carrier).
@@ -2768,14 +2793,15 @@ class NodeView(_message.Message):
         maintenance: _builtins.str = ...,
         site: _builtins.str = ...,
         message_code: _builtins.str = ...,
+        lost_since: _timestamp_pb2.Timestamp | None = ...,
         network_faults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         disk_failed: _builtins.bool = ...,
         agent_down: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost_since", b"lost_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "agent_down", b"agent_down", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "disk_failed", b"disk_failed", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "network_faults", b"network_faults", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "agent_down", b"agent_down", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "disk_failed", b"disk_failed", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "lost_since", b"lost_since", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "network_faults", b"network_faults", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3002,6 +3028,8 @@ class GroupView(_message.Message):
     HELD_BY_FIELD_NUMBER: _builtins.int
     FORCED_FIELD_NUMBER: _builtins.int
     HELD_FOR_FIELD_NUMBER: _builtins.int
+    STARTS_IN_FIELD_NUMBER: _builtins.int
+    FAILOVER_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
@@ -3107,6 +3135,14 @@ class GroupView(_message.Message):
         """With `held_by`: the time since all of the group's resources came up. Absent for a farm."""
 
     @_builtins.property
+    def starts_in(self) -> _duration_pb2.Duration:
+        """Without a majority: the expected time until the responding member starts the group by itself. May be zero."""
+
+    @_builtins.property
+    def failover(self) -> Global___FailoverView:
+        """The failover that the loss of a node caused, for as long as a node is lost."""
+
+    @_builtins.property
     def adoption(self) -> Global___AdoptionView:
         """Present if "hasys protect --from" created the group."""
 
@@ -3150,13 +3186,15 @@ class GroupView(_message.Message):
         held_by: _builtins.str = ...,
         forced: _builtins.bool = ...,
         held_for: _duration_pb2.Duration | None = ...,
+        starts_in: _duration_pb2.Duration | None = ...,
+        failover: Global___FailoverView | None = ...,
         role: _builtins.str = ...,
         adoption: Global___AdoptionView | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover", b"failover", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since", "starts_in", b"starts_in"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "stopped", b"stopped", "uncompared", b"uncompared"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover", b"failover", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "starts_in", b"starts_in", "stopped", b"stopped", "uncompared", b"uncompared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3215,6 +3253,40 @@ class GroupBackupView(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupBackupView: _TypeAlias = GroupBackupView  # noqa: Y015
+
+@_typing.final
+class FailoverView(_message.Message):
+    """Summarizes a failover."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    TIME_FIELD_NUMBER: _builtins.int
+    TOOK_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """The node to which the group failed over."""
+    @_builtins.property
+    def time(self) -> _timestamp_pb2.Timestamp:
+        """When the failure began."""
+
+    @_builtins.property
+    def took(self) -> _duration_pb2.Duration:
+        """The time from then until the group was running. Absent until it was."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        time: _timestamp_pb2.Timestamp | None = ...,
+        took: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time", "took", b"took"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["node", b"node", "time", b"time", "took", b"took"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FailoverView: _TypeAlias = FailoverView  # noqa: Y015
 
 @_typing.final
 class ProofView(_message.Message):

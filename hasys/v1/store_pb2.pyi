@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
+from hasys.v1 import monitors_pb2 as _monitors_pb2
 from hasys.v1 import objects_pb2 as _objects_pb2
 import builtins as _builtins
 import sys
@@ -203,3 +204,37 @@ class RecentCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentCommand: _TypeAlias = RecentCommand  # noqa: Y015
+
+@_typing.final
+class Observation(_message.Message):
+    """Holds what an agent knows by itself, which it tells root on its node. It can be read as a ListResponse."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OBJECTS_FIELD_NUMBER: _builtins.int
+    EVENTS_FIELD_NUMBER: _builtins.int
+    FIGURES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def objects(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Object]:
+        """The agent's cache. Only what this node holds or checks has a phase or a state."""
+
+    @_builtins.property
+    def events(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Event]:
+        """The events that the node has yet to commit, oldest first."""
+
+    @_builtins.property
+    def figures(self) -> _monitors_pb2.NodeFigures: ...
+    def __init__(
+        self,
+        *,
+        objects: _abc.Iterable[_objects_pb2.Object] | None = ...,
+        events: _abc.Iterable[_objects_pb2.Event] | None = ...,
+        figures: _monitors_pb2.NodeFigures | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["figures", b"figures"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "figures", b"figures", "objects", b"objects"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Observation: _TypeAlias = Observation  # noqa: Y015

@@ -109,6 +109,7 @@ class Client(ServerPool):
         *,
         limit: int = 0,
         stale: bool = False,
+        observed: bool = False,
         events: api_pb2.EventFilter | None = None,
         labels: Mapping[str, str] | None = None,
         timeout: float = TIMEOUT,
@@ -116,19 +117,21 @@ class Client(ServerPool):
         """List the objects of a kind that belong to a group and have all of the ``labels``.
 
         An empty ``kind`` or ``group`` matches everything, and ``events`` filters the events. With ``stale``, the server
-        responds from its local state, which needs neither a leader nor quorum. A server that is too old for a kind of
-        resource has none.
+        responds from its local state, which needs neither a leader nor quorum. With ``observed``, it does so only if
+        no server has a leader, and adds its node's uncommitted events. A server that is too old for a kind of resource
+        has none.
         """
         request = api_pb2.ListRequest(
             kind=kind,
             group=group,
             limit=limit,
-            consistency=_read_consistency_level(stale),
+            consistency=api_pb2.Observed if observed else _read_consistency_level(stale),
             events=events,
             labels=labels,
         )
         try:
-            return await self.call("/hasys.v1.Resources/List", request, api_pb2.ListResponse, timeout)
+            path = "/hasys.v1.Resources/List"
+            return await self.call(path, request, api_pb2.ListResponse, timeout, best=lambda found: not found.member)
         except UnknownKind:
             if kind not in MEMBER_KINDS:
                 raise

@@ -26,7 +26,9 @@ class EventCursor(NamedTuple):
     number: int
 
     def is_before_event(self, event: pb.Event) -> bool:
-        """Return whether the event is newer than this position."""
+        """Return whether the event is newer than this position. An uncommitted one, which has no name, always is."""
+        if not event.metadata.name:
+            return True
         number = int(event.metadata.name[1:])
         if not self.version:
             return number > self.number

@@ -137,9 +137,10 @@ def plan_report_mutations(
             version = node.node.metadata.resource_version
             mutations.append(store_pb2.Mutation(put_status=new, expect_version=version))
     received = event_time()
-    for event in request.events:
+    for event in _list_new_events(request, machine):
         mutation = store_pb2.Mutation(record=event)
-        mutation.record.node = request.node
+        is_about_peer = event.reason in ("NodeLost", "NodeReady") and event.regarding.kind == "Node"
+        mutation.record.node = event.regarding.name if is_about_peer else request.node  # The actor names the reporter.
         if caller.role == NODE or not event.actor:
             mutation.record.actor = caller.actor
         _set_event_time(mutation.record, received, receipt)
@@ -149,6 +150,13 @@ def plan_report_mutations(
         for mutation in mutations:
             clear_codes(mutation)
     return refused, mutations
+
+
+def _list_new_events(request: api_pb2.ReportRequest, machine: ClusterStateMachine) -> list[pb.Event]:
+    """Return the report's events without those that the node has committed before, and could not note as committed."""
+    may_repeat = any(event.id and (event.age.seconds or not event.HasField("age")) for event in request.events)
+    committed = {obj.event.id for obj in machine.list("Event")} - {""} if may_repeat else set()
+    return [event for event in request.events if event.id not in committed]
 
 
 def _sanitize_reported_messages(reported: Message, container: Message, max_bytes: int = MAX_OBJECT_BYTES // 2) -> None:

@@ -44,7 +44,7 @@ from hasys.api.server.linearizable_reads import (
     parse_stale_request,
     respond_if_still_leader,
 )
-from hasys.api.server.local_status_without_quorum import LocalGroupStatusReader
+from hasys.api.server.local_observer import LocalObserver
 from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService
 from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
@@ -120,11 +120,12 @@ class ApiServer:
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()
         differences = DifferencesService(machine, writer, config.lease_secret)
+        observer = LocalObserver(config)
         self._status = StatusService(
             machine,
             status_source,
             streams,
-            LocalGroupStatusReader(config, machine).add_to_status,
+            observer.add_to_status,
             differences.list_uncompared,
         )
         metrics = metrics or StoreMetrics(lambda: 0.0)
@@ -141,6 +142,7 @@ class ApiServer:
             initial_timing=config.initial_cluster_timing(),
             get_view=get_view,
         )
+        resources.find_observer = lambda: None if self.is_leader() else observer
         self._commands = CommandTracker(machine, writer, self.is_leader)
         services = {
             "Resources": resources,
@@ -404,7 +406,7 @@ class ApiServer:
                         if self._responds_locally(request):  # otherwise a leader has appeared in the meantime
                             return status.SerializeToString()
                 self._require_still_member()
-                if (stale := parse_stale_request(method, request)) is not None:
+                if (stale := parse_stale_request(method, request, is_isolated=self._is_isolated())) is not None:
                     response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
                     return response.SerializeToString()
                 return await self._forwarder.forward_unary(

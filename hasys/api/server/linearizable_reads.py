@@ -6,7 +6,8 @@ have committed anything that the response lacks. This costs one round trip among
 share. It relies on no clock, because an election after a closed connection or a leadership transfer does not wait for
 the old leader's timeout.
 
-A client that requests ``Stale`` consistency gets whatever the member has applied, without a leader or a majority.
+A client that requests ``Stale`` consistency gets whatever the member has applied, without a leader or a majority. One
+that requests ``Observed`` gets that only if there is no leader, together with the uncommitted events of the node.
 """
 
 from __future__ import annotations
@@ -26,15 +27,16 @@ CONFIRM_TIMEOUT = 2.0
 """The seconds that a response waits for its confirmation. After that, the leader has lost its majority."""
 
 
-def parse_stale_request(method: RpcMethod, raw: bytes) -> Message | None:
-    """Return the parsed request if it asks for a stale read. Return None if it does not, or if it is malformed."""
+def parse_stale_request(method: RpcMethod, raw: bytes, *, is_isolated: bool = False) -> Message | None:
+    """Return the parsed request if this member's state answers it. Return None if not, or if it is malformed."""
     if method.path not in STALE_READS:
         return None
     try:
         request = method.request.FromString(raw)
     except DecodeError:
         return None
-    return request if accepts_stale(request) else None
+    is_observed = isinstance(request, api_pb2.ListRequest) and request.consistency == api_pb2.Observed
+    return request if accepts_stale(request) or (is_observed and is_isolated) else None
 
 
 def accepts_stale(request: Message) -> bool:

@@ -14,7 +14,7 @@ from hasys.api.schema.deletion_checks import check_deletion, check_no_restore
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter, parse_cursor
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
+from hasys.api.schema.kinds import KINDS, Ref, group_of, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
@@ -29,6 +29,7 @@ from hasys.api.server.config_audit_events import audit_event_mutations, has_same
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
 from hasys.api.server.in_sync_set_updates import PeerReports, needs_permission, plan_in_sync_set_change
+from hasys.api.server.local_observer import LocalObserver
 from hasys.api.server.major_version_updates import is_version_change, plan_version_change
 from hasys.api.server.promotion_updates import plan_promotion_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
@@ -93,6 +94,8 @@ class ResourcesService:
         self._peer_reports = PeerReports()
         self._initial_mode, self._in_etcd = Mode(policy), in_etcd
         self._delays = DelayEstimator(time.monotonic)
+        self.find_observer: Callable[[], LocalObserver | None] = lambda: None
+        """Returns the source of this node's uncommitted events, or None on the leader."""
 
     @property
     def _policy(self) -> PolicyRecord:
@@ -111,18 +114,26 @@ class ResourcesService:
             candidates = self._machine.list(request.kind, request.group)
             objects = [obj for obj in candidates if has_labels(obj, request.labels)][: request.limit or None]
             return api_pb2.ListResponse(objects=objects, resource_version=version)
-        if not request.HasField("events"):
+        observer = self.find_observer() if request.consistency == api_pb2.Observed else None
+        if not request.HasField("events") and observer is None:
             objects = self._machine.list(request.kind, request.group, request.limit)
             return api_pb2.ListResponse(objects=objects, resource_version=version)
-        matches, missed_count = (
-            compile_filter(request.events),
-            count_expired_after_cursor(self._machine.list("Event"), request.events),
-        )
-        objects = self._machine.list(request.kind, request.group)
+        matches, objects = compile_filter(request.events), self._machine.list(request.kind, request.group)
+        # A member without a leader may lag behind the cursor.
+        missed_count = 0 if observer else count_expired_after_cursor(self._machine.list("Event"), request.events)
         events = [obj for obj in objects if obj.HasField("event")]
         others = objects[: len(objects) - len(events)][: request.limit or None]
+        if observer is not None and request.kind in ("", "Event"):
+            committed = {obj.event.id for obj in events}
+            uncommitted = (obj for obj in await observer.list_uncommitted_events() if obj.event.id not in committed)
+            events += (obj for obj in uncommitted if request.group in ("", group_of(obj)))
         events = await select_events(events, matches, request.limit, oldest=bool(request.events.after))
-        return api_pb2.ListResponse(objects=[*others, *events], resource_version=version, missed_events=missed_count)
+        return api_pb2.ListResponse(
+            objects=[*others, *events],
+            resource_version=version,
+            missed_events=missed_count,
+            member=observer.node if observer else "",
+        )
 
     async def watch(self, request: api_pb2.WatchRequest, call: CallContext) -> AsyncIterator[api_pb2.WatchResponse]:
         """Stream changes as they are committed. Raise ``Relist`` if the requested version is no longer available."""

@@ -91,9 +91,9 @@ def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse
 async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
     current = _require_group(await cluster.status(group), group)
     if not current.cluster.quorum:
-        from hasys.node.recovery.quorum_override import merge_local_guard_status
+        from hasys.node.recovery.quorum_override import add_local_observation
 
-        await merge_local_guard_status(current, group)
+        await add_local_observation(current, group)
         _report_standalone_mode()
         if (restore := _report_unfinished_restore()) and output == "json":
             current.cluster.unfinished_commands.append(restore)

@@ -12,7 +12,7 @@ from hasys.linux import procfs
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import Phase
-from hasys.node.recovery.quorum_override import fetch_overridden_groups, merge_local_guard_status
+from hasys.node.recovery.quorum_override import add_local_observation, fetch_overridden_groups
 from hasys.node.supervision.process_specs import member_roles
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.util.role_lock import RoleLock
@@ -53,7 +53,7 @@ async def _query_cluster(cluster: ClusterClient, config: NodeConfig | None) -> S
     if status.cluster.quorum or config is None:
         return Situation(status)
     _add_cached_groups(status, config)
-    await merge_local_guard_status(status)
+    await add_local_observation(status)
     return Situation(status, overridden=await fetch_overridden_groups(config.guard_socket))
 
 

@@ -18,7 +18,6 @@ import yaml
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from hasys.api.server.local_status_without_quorum import serving_groups
 from hasys.config import GATEWAY, Member, NodeConfig
 from hasys.config.client_server_list import update_file
 from hasys.config.node_yaml_parser import load
@@ -35,6 +34,7 @@ from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.creation.init_validation import check_members
 from hasys.node.join_server import remove_member_dir
 from hasys.node.membership.new_member import NewMember, create_member_dir
+from hasys.observation.reader import serving_groups
 from hasys.store import backup_restore
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.peer_replacement import FIRST_VOTE_FILE, find_groups_at_risk, is_applied

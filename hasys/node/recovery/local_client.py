@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,13 +19,12 @@ from hasys.api.client import Client, Context
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.schema import kinds
 from hasys.api.schema.operation_validation import LOCAL_TYPES
-from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.farm_names import farm_of, is_instance
-from hasys.model.placement_records import Phase
-from hasys.store.leader.database_status import add_local_database_view
+from hasys.model.farm_names import farm_of
+from hasys.observation.reader import ask_agent, exchange_with_agent, observe
+from hasys.observation.status import add_observation
 from hasys.util.group_state_files import AGENT_SOCKET
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -45,47 +44,12 @@ class AgentState:
     def held_groups(self) -> set[str]:
         return {farm_of(obj.group.metadata.name) for obj in self.objects if obj.group.status.phase}
 
-    def add_groups(self, status: api.StatusResponse, only: str = "") -> None:
-        """Add the groups that ``status`` lacks. A store that has booted alone knows only its last snapshot."""
-        names = {obj.group.metadata.name for obj in self.objects if obj.HasField("group")}
-        reason = msg("group_status.no_quorum", "{node} cannot reach a majority", node=self.node.metadata.name)
-        for name in sorted(names - {group.name for group in status.groups}):
-            if only in ("", name) and not is_instance(name):
-                set_prose(status.groups.add(name=name, phase=Phase.BLOCKED.value), reason=reason)
-
-    def describe_held_groups(self, status: api.StatusResponse) -> None:
-        """Replace the recorded state of the groups that this node holds by their present one."""
-        node = self.node.metadata.name
-        held = {obj.group.metadata.name: obj.group for obj in self.objects if obj.group.status.phase}
-        for view in (view for view in status.groups if view.name in held):
-            group = held[view.name]
-            if group.status.phase in (Phase.STOPPED, Phase.STOPPING):
-                view.phase, view.active = group.status.phase, ""
-                set_prose(
-                    view,
-                    reason=msg(
-                        "local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=view.name
-                    ),
-                )
-            elif group.status.phase == Phase.STARTING and view.phase == Phase.DEGRADED and not view.held_by:
-                view.phase = group.status.phase
-            for obj in self.objects:
-                if (resource := kinds.unwrap_resource(obj)) is None or resource.metadata.group != view.name:
-                    continue
-                name = resource.metadata.name
-                row = next((row for row in view.resources if row.name == name), None) or view.resources.add(name=name)
-                row.kind, row.node, row.state = kinds.kind_name(resource), node, resource.status.state
-                set_prose(row, message=get_prose(resource.status, "message"))
-                add_local_database_view(row, group, obj, node)
-
 
 async def read_agent_state(socket: Path) -> AgentState | None:
     """Return the state of the agent at this socket, or None if it is unreachable or has no objects yet."""
-    with suppress(OSError, DecodeError):
-        async with asyncio.timeout(LIST_TIMEOUT_SECONDS):
-            objects = api.ListResponse.FromString(await _exchange(socket, b"")).objects
-        return next((AgentState(socket, obj.node, objects) for obj in objects if obj.HasField("node")), None)
-    return None
+    observation = await ask_agent(socket, LIST_TIMEOUT_SECONDS)
+    objects = observation.objects if observation is not None else ()
+    return next((AgentState(socket, obj.node, objects) for obj in objects if obj.HasField("node")), None)
 
 
 async def find_holding_agent(context: Context) -> AgentState | None:
@@ -107,17 +71,9 @@ def _list_run_directories(cluster: str) -> list[Path]:
 async def request_operation(socket: Path, spec: pb.OperationSpec) -> pb.OperationStatus | None:
     """Return the answer of the agent at this socket, or None if it is unreachable or has exited."""
     with suppress(OSError, DecodeError):
-        if reply := await _exchange(socket, spec.SerializeToString()):
+        if reply := await exchange_with_agent(socket, spec.SerializeToString()):
             return pb.Operation.FromString(reply).status
     return None
-
-
-async def _exchange(socket: Path, request: bytes) -> bytes:
-    reader, writer = await asyncio.open_unix_connection(socket)
-    with closing(writer):
-        writer.write(request)
-        writer.write_eof()
-        return await reader.read()
 
 
 class LocalClient:
@@ -145,9 +101,11 @@ class LocalClient:
         )
 
     async def status(self, group: str = "", **_: Any) -> api.StatusResponse:
-        state, status = await self._refresh(), api.StatusResponse()
-        state.add_groups(status, group)
-        state.describe_held_groups(status)
+        node, run_dir, status = self._state.node.metadata.name, self._state.socket.parent, api.StatusResponse()
+        observation = await observe(node, run_dir, LIST_TIMEOUT_SECONDS)
+        if observation.agent is None:
+            raise self._refusal
+        add_observation(status, observation, group)
         return status
 
     async def create_operation(self, spec: pb.OperationSpec, **_: Any) -> pb.Operation:

@@ -7,25 +7,25 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.schema.adoption_records import adoption_phase
-from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
-from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.farm_names import farm_of, instance_name, is_instance
+from hasys.model.farm_names import farm_of, instance_name
 from hasys.node.recovery import database_override
-from hasys.node.recovery.local_client import read_agent_state
+from hasys.node.recovery.local_client import LIST_TIMEOUT_SECONDS
+from hasys.observation.reader import observe
+from hasys.observation.status import add_observation
 from hasys.reconciler.cluster import persistent_object_cache
-from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
@@ -98,147 +98,15 @@ async def fetch_overridden_groups(socket_path: Path) -> set[str]:
         return set()
 
 
-async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -> None:
-    """Add the groups that guards on this machine run without a majority to ``status``.
+async def add_local_observation(status: api.StatusResponse, only: str = "") -> None:
+    """Add what the nodes on this machine observe to a status without a majority, unless their store has done that.
 
-    The stores do not know about quorum overrides, so a status without a majority would omit them. ``only`` is the name
-    of a group if the status is limited to that group.
+    ``only`` is the name of a group if the status is limited to that group.
     """
-    for node in status.nodes:
-        socket_path = guard_socket_path(status.cluster.name, node.name)
-        try:
-            if not socket_path.exists():
-                continue
-            async with connect(socket_path, timeout=1.0) as guard:
-                guard_status = await guard.status()
-        except (HasysError, PermissionError):  # Only root can reach a guard.
-            continue
-        permitted_groups = {g["group"] for g in guard_status["groups"] if g["permitted"]}
-        failed = (
-            permitted_groups & group_state_files.read(socket_path.parent, group_state_files.GroupState.FAILED).keys()
-        )
-        if agent := await read_agent_state(socket_path.with_name(group_state_files.AGENT_SOCKET)):
-            agent.add_groups(status, only)
-        if not only and (gateway := guard_status.get("gateway")):
-            # A store that has booted alone may know no groups, yet the operator must learn why they do not start.
-            waiting = {name for name in (*guard_status["tokens"], *gateway["standby"]) if not is_instance(name)}
-            for name in sorted(waiting - {group.name for group in status.groups}):
-                status.groups.add(name=name, phase="Blocked")
-        for group in status.groups:
-            override = next((o for o in guard_status["oaths"] if o["group"] == group.name), None)
-            if any(g["group"] == group.name and g.get("frozen") for g in guard_status["groups"]):
-                group.phase = "Blocked"
-                reason = msg(
-                    "local_override.frozen",
-                    "frozen on {node} because its lease expired; it continues when contact returns, unless another "
-                    "node has run it",
-                    node=node.name,
-                )
-                wait = _explain_gateway_wait(node.name, group.name, guard_status)
-                set_prose(group, reason=join_texts("; ", filter(None, (reason, wait, get_prose(group, "reason")))))
-            elif group.name in failed:
-                group.active, group.phase = node.name, "Failed"
-                reason = msg(
-                    "local_override.resource_failed",
-                    "a resource has failed on {node}, and there is no majority to move the group",
-                    node=node.name,
-                )
-                set_prose(group, reason=reason)
-            elif override is not None:
-                permitted = group.name in permitted_groups
-                group.active, group.epoch = node.name, override["epoch"]
-                group.phase = "Degraded" if permitted else "Starting"
-                basis = (
-                    msg("local_override.by_policy", "policy {policy}", policy=status.cluster.policy)
-                    if override.get("byPolicy")
-                    else msg("local_override.by_operator", "operator request")
-                )
-                reason = (
-                    msg(
-                        "local_override.running",
-                        "running on {node} under a quorum override ({cause}) until quorum returns",
-                        node=node.name,
-                        cause=basis,
-                    )
-                    if permitted
-                    else msg(
-                        "local_override.starting",
-                        "starting on {node} under a quorum override ({cause}) until quorum returns",
-                        node=node.name,
-                        cause=basis,
-                    )
-                )
-                set_prose(group, reason=reason)
-            elif group.name in permitted_groups and group.name in guard_status.get("tokens", ()):
-                group.active, group.phase = node.name, "Degraded"
-                reason = msg(
-                    "local_override.continues_with_token",
-                    "{node} continues without quorum (policy {policy})",
-                    node=node.name,
-                    policy=status.cluster.policy or "lastNode: Serve",
-                )
-                set_prose(group, reason=reason)
-            elif wait := _explain_gateway_wait(node.name, group.name, guard_status):
-                set_prose(group, reason=join_texts("; ", filter(None, (wait, get_prose(group, "reason")))))
-        if agent is not None:
-            agent.describe_held_groups(status)
-        for group in status.groups:
-            if fault := _explain_fault(node.name, group.name, guard_status, is_here=group.name in permitted_groups):
-                set_prose(group, reason=join_texts("; ", filter(None, (fault, get_prose(group, "reason")))))
-
-
-def _explain_fault(node: str, group: str, guard_status: Mapping[str, Any], *, is_here: bool) -> str:
-    """Return what the guard knows of a broken node, or of writes that wait, or "" if it knows of neither."""
-    if cause := guard_status.get("yielded", {}).get(group):
-        return msg("local_override.yielded", "{node} has stepped aside for its peer: {cause}", node=node, cause=cause)
-    peer_fault, gateway = guard_status.get("peer_fault", ""), guard_status.get("gateway", {})
-    if not is_here:
-        advice = msg(
-            "local_override.peer_broken",
-            "{cause}; if the group stays down, power that node off and run 'hasys recover' on {node}",
-            cause=peer_fault,
-            node=node,
-        )
-        is_withheld = group in guard_status.get("tokens", ()) and not guard_status.get("armed", True)
-        return advice if peer_fault else guard_status["message"] if is_withheld else ""
-    if group in gateway.get("awaiting_exclusion", ()):
-        return msg(
-            "local_override.writes_wait",
-            "replicated writes wait until the router's echoes prove that the other node cannot take over; if that "
-            "node is off, run 'hasys failover {group} --force --to {node}'",
-            group=group,
-            node=node,
-        )
-    write_error = gateway.get("write_error", "")
-    return join_texts("; ", filter(None, (guard_status.get("fault"), write_error, peer_fault)))
-
-
-def _explain_gateway_wait(node: str, group: str, guard_status: Mapping[str, Any]) -> str:
-    """Return the rule of the ``gateway`` policy that keeps the node from starting the group, or "" if none does."""
-    gateway = guard_status.get("gateway")
-    if not gateway or group in gateway["sole_owner"] or guard_status.get("peer_fault"):
-        return ""
-    if group in guard_status.get("yielded", ()) and gateway["peer_heard"]:
-        return ""
-    if gateway["peer_heard"]:
-        return msg(
-            "local_override.gateway_peer_alive",
-            "{node} does not take over, because the other node's heartbeats arrive; check the firewalls",
-            node=node,
-        )
-    if group in gateway["armed"]:
-        return ""
-    if group in guard_status.get("tokens", ()):
-        cause = msg("local_override.gateway_maybe_taken", "the other node may have taken the group over")
-    else:
-        cause = msg("local_override.gateway_not_armed", "the other node may have continued alone")
-    return msg(
-        "local_override.gateway_waits",
-        "{node} waits, because {cause}; if that node is off, run 'hasys recover {group}' on {node}",
-        node=node,
-        cause=cause,
-        group=group,
-    )
+    observer = status.cluster.member if status.cluster.observed else ""
+    for node in [node.name for node in status.nodes if node.name != observer]:
+        run_dir = guard_socket_path(status.cluster.name, node).parent
+        add_observation(status, await observe(node, run_dir, LIST_TIMEOUT_SECONDS), only)
 
 
 async def send_override_request(

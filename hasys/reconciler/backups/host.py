@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -11,7 +12,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.group_backups import backup_nodes, label_restore, list_recent_changes, owner_of
+from hasys.api.schema.group_backups import backup_nodes, label_restore, owner_of
 from hasys.api.schema.kinds import Ref
 from hasys.backup import jobs
 from hasys.backup.errors import RepositoryDamaged, RepositoryLocked
@@ -28,16 +29,13 @@ from hasys.reconciler.backups import hooks
 from hasys.reconciler.backups.interfaces import BackupRequest, Duty
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.interfaces import DIRECTORY_REPLICAS
-from hasys.util import dataclass_json, group_state_files
-from hasys.util.files import replace_file
+from hasys.util import dataclass_json
 from hasys.util.waiting import Attempts
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
 SURVEY_FILE = "survey.json"
-MAX_UNRECORDED_EVENTS = 20
 METADATA_TIMEOUT_SECONDS = 1800.0
 LOCK_POLL_SECONDS, REQUESTED_LOCK_WAIT_SECONDS, SCHEDULED_LOCK_WAIT_SECONDS = 15.0, 45.0, 600.0
 """The check of another group in the same repository locks it for a while, which is no reason for an alert."""
@@ -60,7 +58,6 @@ class AgentHost:
         self._directory = state_directory(agent) / "groups" / self._name
         self._cgroup = agent.cgroup.path / "backups"
         self.node = agent.node
-        self._event_reasons: set[str] = set()
         spec = group.spec.backup
         self.repository = open_repository(agent.config, spec.repository, spec.secrets, self._cgroup)
 
@@ -93,32 +90,16 @@ class AgentHost:
 
     def record_event(self, reason: str, cause: str) -> None:
         log.warning("%s: %s: %s", self._name, reason, cause)  # Without a leader, the event has to wait.
-        self._event_reasons.add(reason)
         self._agent.reporter.record_event(
             reason, Ref("Group", "", self._name), self.group.status.assignment.epoch, cause
         )
 
     async def report(self, status: pb.GroupBackupStatus) -> None:
         if not self._has_store():
-            self._publish_locally(status)
+            self._agent.reporter.unsent_backups[self._name] = unsent = copy.deepcopy(status)
+            unsent.node = self.node
         await self._agent.store.report_backups(self._name, status)
         withdraw_local_status(self._agent, self._name)
-
-    def _publish_locally(self, status: pb.GroupBackupStatus) -> None:
-        """Give this node's status what the store cannot accept. The schedule repeats its report until it can."""
-        unsent = self._agent.reporter.list_unsent_events(Ref("Group", "", self._name))
-        events = [event for event in unsent if event.reason in self._event_reasons][-MAX_UNRECORDED_EVENTS:]
-        view = api.GroupBackupView(spec=self.group.spec.backup, status=status, unrecorded=events)
-        view.status.node = self.node
-        current = pb.Group(spec=self.group.spec, status=self.group.status)
-        current.status.backup.CopyFrom(status)
-        view.recent_changes.extend(list_recent_changes(current))
-        for event in view.unrecorded:
-            event.ClearField("age")  # It changes with each attempt to send the event.
-        file = group_state_files.backup_file(self._agent.config.run_dir, self._name)
-        with suppress(OSError):  # The log has the alerts too.
-            file.parent.mkdir(exist_ok=True)
-            replace_file(file, view.SerializeToString(), durable=False)
 
     async def take_snapshot(
         self, request: BackupRequest, earlier: Sequence[Snapshot], on_mass_change: Callable[[Snapshot, str], None]
@@ -245,8 +226,7 @@ class AgentHost:
 
 
 def withdraw_local_status(agent: Components, group: str) -> None:
-    with suppress(OSError):
-        group_state_files.backup_file(agent.config.run_dir, group).unlink()
+    agent.reporter.unsent_backups.pop(group, None)
 
 
 def identify_settings(group: pb.Group) -> tuple[str, str, str]:

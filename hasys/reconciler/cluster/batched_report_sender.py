@@ -6,7 +6,8 @@ import copy
 import logging
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
 import anyio
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -14,7 +15,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model import event_catalog
-from hasys.model.errors import HasysError, Refused
+from hasys.model.errors import Conflict, HasysError, Refused
+from hasys.reconciler.cluster.event_outbox import EventOutbox
 from hasys.reconciler.cluster.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.v1 import monitors_pb2 as mpb
@@ -26,8 +28,8 @@ DEBOUNCE_SECONDS = 0.01
 """The time for which a report is held back, because a starting group makes several changes within milliseconds."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 0.1, 2.0
 """The bounds of the exponential backoff for resending a report."""
-MAX_EVENTS = 500
-"""The number of events that are buffered while no server is reachable. The oldest are dropped first."""
+RECENT_SECONDS = 60.0
+"""An event of another process that is no older than this is dated like this agent's own."""
 MAX_BATCH_SIZE = 200
 """The maximum number of statuses, and separately of events, in one report."""
 RATE_LIMITED_REASONS = frozenset({"DriftRepaired", "ForeignAddressRemoved", "InstanceFailed"})
@@ -46,13 +48,40 @@ def _is_equal_except_codes(first: ReportedStatus, second: ReportedStatus) -> boo
     return first == second
 
 
+def build_event(
+    reason: str, ref: Ref, node: str, epoch: int, cause: str, took: float | None = None, **values: str
+) -> pb.Event:
+    """Return an event of the agent of ``node``. ``values`` are further arguments of its message."""
+    group = ref.group or ref.name
+    subject = ref.name if ref.kind == "Node" else node
+    message = event_catalog.format_message(reason, resource=ref.name, group=group, node=subject, cause=cause, **values)
+    event = pb.Event(
+        type=event_catalog.get_reason(reason).severity.value,
+        reason=reason,
+        actor=f"agent/{node}",
+        node=subject,
+        regarding=ref.key(),
+        epoch=epoch,
+    )
+    set_reported_prose(event, message=message, cause=cause)
+    if took is not None:
+        event.duration.CopyFrom(duration(round(max(0.0, took), 6)))
+    return event
+
+
 class Reporter(ChangeSender):
     """Queues statuses and events and sends them to the store.
 
     :meth:`queue_status_if_changed` is level-triggered. It can be called any number of times, and only changes are sent.
     """
 
-    def __init__(self, store: StoreClient, node: str, wall_clock: Callable[[], float] = time.time) -> None:
+    def __init__(
+        self,
+        store: StoreClient,
+        node: str,
+        wall_clock: Callable[[], float] = time.time,
+        outbox_file: Path | None = None,
+    ) -> None:
         super().__init__("cannot send a report", DEBOUNCE_SECONDS)
         self._store = store
         self._node = node
@@ -60,8 +89,9 @@ class Reporter(ChangeSender):
         self._last_reported: dict[Ref, ReportedStatus] = {}
         self._pending: dict[Ref, ReportedStatus] = {}
         self._pending_replicas: dict[Ref, pb.CopyStatus] = {}
-        self._events: deque[tuple[float, pb.Event]] = deque(maxlen=MAX_EVENTS)
-        """The buffered events, each with its time on the event loop's monotonic clock."""
+        self.outbox = EventOutbox(outbox_file)
+        self.unsent_backups: dict[str, pb.GroupBackupStatus] = {}
+        """The status of each group's backups while the store cannot accept it. The schedule repeats the report."""
         self._recent_repairs: dict[tuple[str, Ref], deque[float]] = {}
         """The times at which the latest rate-limited events were recorded."""
 
@@ -91,6 +121,16 @@ class Reporter(ChangeSender):
         """Return the status of a replica if the store has not accepted it yet."""
         return self._pending_replicas.get(ref)
 
+    def get_last_result(self, ref: Ref) -> mpb.MonitorResult | None:
+        """Return the last result of a monitor that this agent has queued, whether or not the store has accepted it."""
+        result = self._last_reported.get(ref)
+        return result if isinstance(result, mpb.MonitorResult) else None
+
+    def get_last_status(self, ref: Ref) -> pb.ResourceStatus | None:
+        """Return the same for a resource."""
+        status = self._last_reported.get(ref)
+        return status if isinstance(status, pb.ResourceStatus) else None
+
     def force_resend(self, ref: Ref) -> None:
         """Send the resource's next status even if it is unchanged, because a new attempt needs a fresh report."""
         self._last_reported[ref] = pb.ResourceStatus()
@@ -105,29 +145,29 @@ class Reporter(ChangeSender):
         ``reason`` is defined in hasys/model/event_catalog.py, which also says what the duration ``took``, in seconds,
         measures.
         """
-        if reason in RATE_LIMITED_REASONS and not self._admit_rate_limited_event(reason, ref):
-            return
-        definition = event_catalog.get_reason(reason)
-        group = ref.group or ref.name
-        message = event_catalog.format_message(reason, resource=ref.name, group=group, node=self._node, cause=cause)
-        event = pb.Event(
-            type=definition.severity.value,
-            reason=reason,
-            actor=f"agent/{self._node}",
-            node=self._node,
-            regarding=ref.key(),
-            epoch=epoch,
-            time=self._now(),
-        )
-        set_reported_prose(event, message=message, cause=cause)
-        if took is not None:
-            event.duration.CopyFrom(duration(round(max(0.0, took), 6)))
-        self._events.append((anyio.current_time(), event))
+        if reason not in RATE_LIMITED_REASONS or self._admit_rate_limited_event(reason, ref):
+            self.queue_event(build_event(reason, ref, self._node, epoch, cause, took))
+
+    def queue_event(self, event: pb.Event) -> None:
+        """Queue an event of this node. One without a time happens now."""
+        age = self._wall_clock() - event.time.ToNanoseconds() / 1e9 if event.HasField("time") else 0.0
+        if not event.HasField("time"):
+            event.time.CopyFrom(self._now())
+        self.outbox.add(event, age if 0 <= age < RECENT_SECONDS else None)
         self.schedule_send()
 
-    def list_unsent_events(self, ref: Ref) -> list[pb.Event]:
-        """Return the queued events about an object, oldest first. They must not be modified."""
-        return [event for _, event in self._events if event.regarding == ref.key()]
+    async def deliver(self, report: AgentReport) -> Sequence[str]:
+        """Queue the report's events, and return once they are committed or saved, so that their source may be reset."""
+        for event in report.events:
+            self.queue_event(event)
+        await self.outbox.wait_until_safe(report.events)
+        return ()
+
+    async def keep_events(self) -> None:
+        """Send the events that an earlier agent has left, and save those that are delayed, until cancelled."""
+        await self.outbox.load()
+        self.schedule_send()
+        await self.outbox.run()
 
     def _admit_rate_limited_event(self, reason: str, ref: Ref) -> bool:
         """Count a rate-limited event, and return False if it exceeds the limit."""
@@ -145,37 +185,29 @@ class Reporter(ChangeSender):
 
     async def flush(self) -> None:
         """Send everything that is queued, retrying until it is accepted or permanently refused."""
-        delay = MIN_RETRY_SECONDS
-        while self._pending or self._events or self._pending_replicas:
+        delay, is_delayed = MIN_RETRY_SECONDS, False
+        while self._pending or self.outbox or self._pending_replicas:
             batch = dict(list(self._pending.items())[:MAX_BATCH_SIZE])
             statuses = {ref: status for ref, status in batch.items() if isinstance(status, pb.ResourceStatus)}
             results = {ref: status for ref, status in batch.items() if isinstance(status, mpb.MonitorResult)}
-            event_batch = self._with_event_ages(tuple(self._events)[:MAX_BATCH_SIZE])
+            event_batch = self.outbox.take_batch(MAX_BATCH_SIZE)
             replicas = dict(self._pending_replicas)
             try:
                 refused = await self._store.report(AgentReport(statuses, event_batch, results, replicas))
-            except Refused as e:
+            except HasysError as e:
+                if isinstance(e, Conflict) or not isinstance(e, Refused):
+                    log.log(logging.DEBUG if is_delayed else logging.WARNING, "report delayed: %s", e)
+                    await anyio.sleep(delay)
+                    delay, is_delayed = min(delay * 2, MAX_RETRY_SECONDS), True
+                    continue
                 log.error("report refused: %s", e)
                 refused = ()
-            except HasysError as e:
-                log.warning("report delayed: %s", e)
-                await anyio.sleep(delay)
-                delay = min(delay * 2, MAX_RETRY_SECONDS)
-                continue
             for line in refused:
                 log.debug("status refused: %s", line)
             self._mark_sent(batch, event_batch)
             self._pending_replicas = {
                 ref: status for ref, status in self._pending_replicas.items() if replicas.get(ref) is not status
             }
-
-    @staticmethod
-    def _with_event_ages(events: tuple[tuple[float, pb.Event], ...]) -> tuple[pb.Event, ...]:
-        """Set the age of each event, from which the leader computes a timestamp on its own clock."""
-        now = anyio.current_time()
-        for recorded_at, event in events:
-            event.age.CopyFrom(duration(round(now - recorded_at, 6)))
-        return tuple(event for _, event in events)
 
     def _mark_sent(self, batch: dict[Ref, ReportedStatus], event_batch: tuple[pb.Event, ...]) -> None:
         """Remove the sent items from the queues, but keep any status that changed while the request was in flight."""
@@ -184,9 +216,7 @@ class Reporter(ChangeSender):
                 del self._pending[ref]
                 if isinstance(status, pb.ResourceStatus) and status.gone:
                     del self._last_reported[ref]
-        for event in event_batch:
-            if self._events and self._events[0][1] is event:
-                self._events.popleft()
+        self.outbox.remove(event_batch)
 
     def _now(self) -> Timestamp:
         now = self._wall_clock()

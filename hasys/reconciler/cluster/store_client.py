@@ -151,6 +151,11 @@ class StoreClient:
         """Read a group from the store, bypassing the cache. Raises ``HasysError``."""
         return (await self._client.get("Group", name)).group
 
+    async def fetch_status(self) -> api_pb2.StatusResponse:
+        """Return the status without waiting for a leader. Raises ``HasysError``."""
+        request = api_pb2.StatusRequest(no_wait=True)
+        return await self._client.call("/hasys.v1.Status/Get", request, api_pb2.StatusResponse, POLICY_TIMEOUT_SECONDS)
+
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
         """Request an operation for this node. Raises ``HasysError``."""
         return await self._client.create_operation(spec)

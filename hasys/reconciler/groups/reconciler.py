@@ -202,8 +202,10 @@ class GroupReconciler:
     def failure(self) -> str:
         """Describes a vital resource that has failed, including during a retry, or is ""."""
         is_supervised = self._context.get_supervision(self.name) is Supervision.NORMAL
-        if self._state is not GroupState.FAILED or not is_supervised:
-            return ""
+        return self.describe_failure() if self._state is GroupState.FAILED and is_supervised else ""
+
+    def describe_failure(self) -> str:
+        """Describe a resource that is down, preferably one that has given up, or return "" if all are up."""
         down = ((name, runner) for name, runner in self._runners.items() if not runner.is_up)
         name, runner = max(down, key=lambda item: item[1].has_given_up, default=("", None))
         return "" if runner is None else concat(name, ": ", runner.driver.condition.message)

@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from typing import Any
 
 import anyio
 
@@ -188,6 +189,9 @@ class GuardConnection:
         """Return the guard's reports about quorum overrides that the store may not have received."""
         self._reports_fetched = self._reports_raised  # Later reports may be missing from the response.
         return parse_override_reports(await self._require_client().status())
+
+    async def fetch_status(self) -> Mapping[str, Any]:
+        return await self._require_client().status()
 
     async def fetch_notes(self) -> Sequence[FenceReport]:
         """Return the guard's reports on fencing actions and machine resets that the store may not have received."""

@@ -1,4 +1,4 @@
-"""Forward the guard's reports to the store as soon as one is reachable, so that none is lost.
+"""Forward the guard's reports as events. The guard keeps each until it is committed or saved.
 
 The reports cover quorum overrides on this node, the guard's own actions, and what it found after a reset.
 """
@@ -16,6 +16,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.guard.client import FenceReport, OverrideReport
 from hasys.model import compat, event_catalog
 from hasys.model.coded_messages import msg
+from hasys.reconciler.cluster.lone_history import LoneHistory
 from hasys.reconciler.cluster.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
 from hasys.reconciler.guard.connection import GuardConnection
@@ -40,11 +41,13 @@ class GuardReporter(ChangeSender):
         report: Callable[[AgentReport], Awaitable[Sequence[str]]],
         node: str,
         recorder: SplitBrainRecorder | None = None,
+        history: LoneHistory | None = None,
     ) -> None:
         super().__init__("cannot forward the guard's reports yet")
         self._guard = guard
         self._report = report
         self._node = node
+        self._history = history
         self._recorder = recorder
         """The recorder for split-brain episodes, or None to record none."""
 
@@ -54,12 +57,24 @@ class GuardReporter(ChangeSender):
         reports = await self._guard.fetch_override_reports()
         notes = await self._guard.fetch_notes()
         if reports or notes:
-            events = [self._build_quorum_override_event(await self._record_split_brain(report)) for report in reports]
+            events = [event for report in reports for event in await self._describe_override(report)]
             events += [note_to_event(note, self._node) for note in notes]
             await self._report(AgentReport(events=tuple(events)))
         if notes:
             await self._guard.ack_notes(notes[-1].serial)
         await self._guard.ack_override_reports(reports[-1].serial if reports else 0)
+
+    async def _describe_override(self, report: OverrideReport) -> list[pb.Event]:
+        """Return the events of a report. To people, an override by the two-node policy is a failover."""
+        history, event = self._history, self._build_quorum_override_event(await self._record_split_brain(report))
+        start = await history.describe_takeover(report) if history is not None else None
+        if start is not None or report.adopted or (history is not None and history.ends_takeover(report)):
+            event.type, event.internal = event_catalog.Severity.NORMAL.value, True
+        if start is None:
+            return [event]
+        start.id = f"{event.id}-start"
+        start.time.CopyFrom(event.time)
+        return [start, event]
 
     async def _record_split_brain(self, report: OverrideReport) -> OverrideReport:
         """Write a split-brain record for an override that ended without being adopted, and add its path to the
@@ -89,6 +104,7 @@ class GuardReporter(ChangeSender):
         event = pb.Event(
             type=event_catalog.get_reason(reason).severity.value,
             reason=reason,
+            id=f"{self._node}-override-{report.serial}",
             actor=f"agent/{self._node}",
             node=self._node,
             regarding=Ref("Group", "", report.group).key(),
@@ -108,6 +124,7 @@ def note_to_event(note: FenceReport, node: str) -> pb.Event:
     event = pb.Event(
         type=definition.severity.value,
         reason=definition.name,
+        id=f"{node}-guard-{note.serial}",
         actor=f"guard/{node}",
         node=node,
         regarding=subject.key(),

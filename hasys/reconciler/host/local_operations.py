@@ -1,8 +1,8 @@
 """Answer root on this node in place of the leader, while there is none.
 
 Nothing here changes a right or a replica record, so nothing needs a confirmation. A client sends one ``OperationSpec``
-and closes its side of the socket. It receives the finished ``Operation``, or a ``ListResponse`` if it has sent nothing.
-The client is :mod:`hasys.node.recovery.local_client`.
+and closes its side of the socket. It receives the finished ``Operation``, or an ``Observation`` if it has sent nothing.
+The clients are :mod:`hasys.node.recovery.local_client` and :mod:`hasys.observation.reader`.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.resources.driver import ResourceCondition, State
 from hasys.util.waiting import Attempts
-from hasys.v1 import api_pb2
+from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +57,9 @@ class LocalOperations:
         stops: LocalStops,
         run_command: Callable[[str, pb.OperationSpec], Awaitable[pb.RunResult]],
         shut_down: Callable[[], pb.OperationStatus],
+        get_metrics: Callable[[], mpb.NodeFigures | None] = lambda: None,
     ) -> None:
+        self._get_metrics = get_metrics
         self._socket, self._context, self._groups = socket, context, groups
         self._stops, self._run_command, self._shut_down = stops, run_command, shut_down
 
@@ -75,16 +78,17 @@ class LocalOperations:
         try:
             async with stream:
                 request = b"".join([chunk async for chunk in stream])
-                reply = await self.execute(pb.OperationSpec.FromString(request)) if request else self.list_objects()
+                reply = await self.execute(pb.OperationSpec.FromString(request)) if request else self.observe()
                 await stream.send(reply.SerializeToString())
         except (anyio.BrokenResourceError, DecodeError) as e:
             log.info("%s: %r", self._socket, e)
         except Exception:  # Do not affect the groups on this node.
             log.exception("unexpected error in a local operation")
 
-    def list_objects(self) -> api_pb2.ListResponse:
+    def observe(self) -> store_pb2.Observation:
         """Return this node, the groups and their members. Only what this node holds has a phase or a state."""
-        cache, node, listing = self._context.cache, self._context.node, api_pb2.ListResponse()
+        cache, node, reporter = self._context.cache, self._context.node, self._context.reporter
+        listing = store_pb2.Observation(events=reporter.outbox.list_events(), figures=self._get_metrics())
         listing.objects.add().cluster.status.level = cache.level
         if node in cache.nodes:
             listing.objects.add(node=cache.nodes[node])
@@ -93,20 +97,27 @@ class LocalOperations:
             phase = held.local_phase if held is not None else None
             shown, seconds_left = listing.objects.add(group=stored).group.status, self._stops.get_seconds_left(name)
             shown.phase, shown.starts_at = phase or "", seconds_left and now().seconds + seconds_left
+            if name in reporter.unsent_backups:
+                shown.backup.CopyFrom(reporter.unsent_backups[name])
             for resource_name, resource in cache.resources(name).items():
                 obj, status = kinds.wrap(resource), pb.ResourceStatus()
                 if held is not None and phase:
                     condition = held.conditions.get(resource_name, ResourceCondition())
                     status.node, status.state = node, condition.state.value
                     set_prose(status, message=condition.message)
-                    unsent = self._context.reporter.get_unsent_replica_status(kinds.ref_of(obj))
+                    unsent = reporter.get_unsent_replica_status(kinds.ref_of(obj))
                     if replica := unsent or resource.status.copies.get(node):
                         status.copies[node].CopyFrom(replica)
                 copy = kinds.unwrap_resource(obj)
                 assert copy is not None
                 copy.status.CopyFrom(status)
                 listing.objects.append(obj)
-            listing.objects.extend(pb.Object(monitor=monitor) for monitor in cache.monitors(name).values())
+            for monitor_name, monitor in cache.monitors(name).items():
+                result = reporter.get_last_result(kinds.Ref("Monitor", name, monitor_name))
+                results = listing.objects.add(monitor=monitor).monitor.status.nodes
+                results.clear()
+                if result := result or monitor.status.nodes.get(node):
+                    results[node].CopyFrom(result)
         return listing
 
     async def execute(self, spec: pb.OperationSpec) -> pb.Operation:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import anyio
 from anyio.abc import TaskGroup
 
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import Ref, ref_of, wrap
 from hasys.api.schema.monitor_validation import covers_node, monitor_type
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
@@ -102,6 +102,7 @@ class MonitorManager:
         self._running: dict[tuple[str, str], _RunningMonitor] = {}
         self._metrics: dict[tuple[str, str], mpb.MonitorFigure] = {}
         self._host_metrics = HostMetrics()
+        self.last_metrics: mpb.NodeFigures | None = None
         self._is_confirming = False
         self._confirmed_version = 0
         """The version of this node's Node object that was last confirmed to the leader."""
@@ -214,6 +215,7 @@ class MonitorManager:
         }
         set_prose(metrics, unable={**undecided, **self._deps.standby_problems()})
         metrics.seen = version = self._node_resource_version()
+        self.last_metrics = metrics
         try:
             with anyio.fail_after(timeout):
                 await self._deps.store.report(AgentReport(metrics=metrics))
@@ -225,8 +227,8 @@ class MonitorManager:
 
     def _desired_task_key(self, group: str, monitor: pb.Monitor, serving_epoch: int) -> tuple[str, int, int] | None:
         """Return the key of the task that should run for a monitor, or None if it should not run on this node."""
-        if self._deps.cache.stale:
-            return None  # Without a store, a monitor cannot tell whether its resource is still starting.
+        if self._deps.cache.stale and not serving_epoch:
+            return None  # Without a store, a node cannot tell whether it is still a Standby of the group.
         stored = self._deps.cache.groups.get(group)
         if stored is None or stored.metadata.HasField("deleting"):
             return None
@@ -235,7 +237,8 @@ class MonitorManager:
         if not covers_node(monitor.spec, self._deps.node):
             return None
         placement = monitor.spec.on
-        if placement == mpb.MonitorSpec.Standby and stored.status.assignment.node == self._deps.node:
+        is_active = bool(serving_epoch) or stored.status.assignment.node == self._deps.node
+        if placement == mpb.MonitorSpec.Standby and is_active:
             return None
         runs_without_group = placement != mpb.MonitorSpec.Active
         if not runs_without_group and not serving_epoch:
@@ -332,12 +335,11 @@ class MonitorManager:
         self._metrics[ref.group, ref.name] = mpb.MonitorFigure(group=ref.group, name=ref.name, value=value, unit=unit)
 
     def _is_resource_starting(self, group: str, resource: str, epoch: int) -> bool:
-        """Return whether the store shows the resource as starting. Return False while the cache is stale."""
-        stored = self._deps.cache.resources(group).get(resource) if resource and not self._deps.cache.stale else None
-        return stored is not None and (stored.status.epoch, stored.status.state) == (
-            epoch,
-            resources_driver.State.STARTING,
-        )
+        """Return whether this node has last reported the resource as starting, even if no leader knows that."""
+        if (stored := self._deps.cache.resources(group).get(resource)) is None:
+            return False
+        status = self._deps.reporter.get_last_status(ref_of(wrap(stored))) or stored.status
+        return (status.epoch, status.state) == (epoch, resources_driver.State.STARTING)
 
     async def _run_restart_action(
         self, ref: Ref, epoch: int, spec: mpb.MonitorRestart, environment: Mapping[str, str]

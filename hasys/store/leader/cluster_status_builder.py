@@ -9,22 +9,17 @@ from dataclasses import replace
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import differences, group_backups, proofs, protobuf_time_conversion
-from hasys.api.schema.adoption_view import summarize_adoption
-from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
-from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
-from hasys.api.schema.monitor_validation import covers_node, monitor_type, monitored_nodes
-from hasys.api.schema.node_fencing import explain_missing_fencing
+from hasys.api.schema import differences, protobuf_time_conversion
+from hasys.api.schema.displayed_status import effective_role
+from hasys.api.schema.failure_history import FailureHistory
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.unfinished_commands import records_to_show
-from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import GATEWAY, NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
-from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.detection import detection_seconds
 from hasys.model.disk_space import describe_shortage
 from hasys.model.farm_names import node_of
@@ -33,7 +28,7 @@ from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fau
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.terms import standard_term
 from hasys.model.timing import add_clock_drift_margin
-from hasys.placement import group_rules, network_fault_failover, promotable_eligibility
+from hasys.placement import group_rules, network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant, explain_standby_not_ready
@@ -51,10 +46,11 @@ from hasys.store import cluster_policy, last_node
 from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
-from hasys.store.leader import database_status, directory_replica_status, farm_status
+from hasys.store.leader import farm_status
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.farm_instance_controller import instance_blocking_rollout
+from hasys.store.leader.group_status import describe_group, read_inputs
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.status_cache import GroupStatusCache, GroupStatusInputs
@@ -62,7 +58,6 @@ from hasys.store.peer_replacement import peer_replacement_hint
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS
 from hasys.v1 import api_pb2 as api
-from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 _NO_FACTS = NodeFacts(since_contact=0.0)
@@ -96,6 +91,7 @@ class StatusBuilder:
         self.commits = CommitLatencies()
         """The latencies of the writes on this member."""
         self._cache = GroupStatusCache(self._group_status)
+        self._failures, self._failures_revision = FailureHistory(), 0
         self.get_lost_paths: Callable[[str], Iterable[api.WayView]] = lambda node: ()
         """Returns the network paths from a node on which its probes get no reply."""
         self.get_last_node_warning: Callable[[], str] = str
@@ -123,31 +119,25 @@ class StatusBuilder:
             response.nodes.append(self._node_status(obj.node, view, facts))
         if not response.nodes:
             for member in self._config.members:
-                state, message = self._member_state_without_leader(member.name)
-                response.nodes.add(
-                    name=member.name,
-                    role=member.role,
-                    site=member.site,
-                    state=state,
-                    message=message,
-                    codes=encode_codes(message),
-                )
+                self._add_state_without_leader(response.nodes.add(name=member.name, role=member.role, site=member.site))
         cache_key, planned = self._cache.refresh_cache_key(view), _scheduled_operations(view)
         for obj in self._machine.list("Group", group):
             name = obj.group.metadata.name
             if obj.group.metadata.owner and not group:
                 continue  # reported as part of its farm
-            overrun, instances = self._post_lease_active_time(name), farm_status.instances_affecting_status(name, view)
-            inputs = GroupStatusInputs(
-                overrun,
-                planned.get(name, ()),
-                instances,
-                _is_drill_overdue(obj.group),
-                status.is_full,
-                group_backups.is_overdue(obj.group, protobuf_time_conversion.now().seconds),
+            inputs = read_inputs(obj.group)._replace(
+                overrun=self._post_lease_active_time(name),
+                planned=planned.get(name, ()),
+                instances=farm_status.instances_affecting_status(name, view),
+                store_full=status.is_full,
             )
             response.groups.append(self._cache.get(obj.group, view, inputs, cache_key))
             yield
+        if any(node.state == NodeState.LOST for node in response.nodes):
+            if self._failures_revision != self._machine.revision:
+                self._failures_revision = self._machine.revision
+                self._failures.catch_up(self._machine.list("Event"))
+            self._failures.add_to_status(response)
 
     def view(self, now: float) -> ClusterView | None:
         """Return the leader's view, or None without a leadership proof.
@@ -221,8 +211,7 @@ class StatusBuilder:
             result.certificate_ends.CopyFrom(node.status.certificate_ends)
         info = view.nodes.get(name) if view is not None else None
         if view is None or info is None:
-            result.state, message = self._member_state_without_leader(name)
-            set_prose(result, message=message)
+            self._add_state_without_leader(result)
             return result
         condition = condition_of(info, view)
         result.state, message, result.message_code = condition.state.value, condition.reason, condition.code
@@ -278,23 +267,24 @@ class StatusBuilder:
         is_responsive = node.name in (self._name, *(self._engine.status().responsive or ()))
         return is_responsive and view.now >= node_loss_deadline(node, view) + view.timing.leader_fallback
 
-    def _member_state_without_leader(self, name: str) -> tuple[str, str]:
-        """Return a member's state and message as far as they are known without a leader."""
-        status = self._engine.status()
+    def _add_state_without_leader(self, node: api.NodeView) -> None:
+        """Add a member's state and message as far as they are known without a leader."""
+        name, status, message = node.name, self._engine.status(), msg("node_status.no_leader", "there is no leader")
+        node.state = NodeState.NOT_READY.value
         if name == self._name and status.message:
-            return NodeState.NOT_READY.value, status.message
-        if name == self._name:
-            return NodeState.NOT_READY.value, (
-                msg("node_status.no_leader", "there is no leader") + site_recovery_hint(self._engine, self._config)
-            )
-        if self._leases.has_failed_disk(name):
-            return NodeState.NOT_READY.value, DISK_NOT_WRITABLE
-        if name in status.connected:
-            return NodeState.NOT_READY.value, msg("node_status.no_leader", "there is no leader")
-        if self._leases.is_guard_heard(name):
-            return NodeState.NOT_READY.value, STORE_UNREACHABLE
-        message = msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
-        return NodeState.LOST.value, message + peer_replacement_hint(self._config, name)
+            message = status.message
+        elif name == self._name:
+            message, node.message_code = message + site_recovery_hint(self._engine, self._config), Code.NO_LEADER
+        elif self._leases.has_failed_disk(name):
+            message = DISK_NOT_WRITABLE
+        elif name in status.connected:
+            node.message_code = Code.NO_LEADER
+        elif self._leases.is_guard_heard(name):
+            message = STORE_UNREACHABLE
+        else:
+            message = msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
+            node.state, message = NodeState.LOST.value, message + peer_replacement_hint(self._config, name)
+        set_prose(node, message=message)
 
     @staticmethod
     def _add_guard_and_lease_status(result: api.NodeView, info: Node, facts: NodeFacts) -> None:
@@ -310,67 +300,9 @@ class StatusBuilder:
         result.guard.lag.CopyFrom(_rounded_duration(facts.health.lag))
 
     # ------------------------------------------------------------ groups
-    def _backup_view(self, group: pb.Group, inputs: GroupStatusInputs) -> api.GroupBackupView:
-        members = self._machine.members_of(group.metadata.name).values()
-        return api.GroupBackupView(
-            spec=group.spec.backup,
-            status=group_backups.current_status(group),
-            overdue=inputs.backup_overdue,
-            recent_changes=group_backups.list_recent_changes(group),
-            not_covered=group_backups.list_uncovered(group, filter(None, map(unwrap_resource, members))),
-            directories=sorted(filter(None, (obj.replicated_directory.spec.path for obj in members))),
-        )
-
     def _group_status(self, group: pb.Group, view: ClusterView | None, inputs: GroupStatusInputs) -> api.GroupView:
-        overrun, planned = inputs.overrun, inputs.planned
-        spec, status = group.spec, group.status
-        result = api.GroupView(
-            name=group.metadata.name,
-            mode=pb.GroupSpec.Mode.Name(spec.mode),
-            failover_mode=pb.Failover.Mode.Name(spec.failover.mode),
-            epoch=status.assignment.epoch,
-            phase=status.phase,
-            paused=status.paused,
-            stopped=status.assignment.stopped,
-            since=status.assignment.since if status.assignment.HasField("since") else None,
-            labels=group.metadata.labels,
-            paused_until=status.paused_until if status.HasField("paused_until") else None,
-            drill=status.drill if status.HasField("drill") else None,
-            sandbox=status.sandbox if status.sandbox.HasField("kept_until") else None,
-            drill_overdue=inputs.drill_overdue,
-            backup=self._backup_view(group, inputs) if spec.HasField("backup") else None,
-            restore=status.restore if status.HasField("restore") else None,
-            adoption=summarize_adoption(status.adoption),
-            planned=[
-                api.PlannedView(
-                    operation=op.name, type=op.type.value, node=op.node, at=Timestamp(seconds=op.at),
-                    actor=op.actor, reason=op.reason,
-                )
-                for op in planned
-            ],
-        )  # fmt: skip
-        for ref, obj in self._machine.members_of(group.metadata.name).items():
-            if ref.kind in RESOURCE_KINDS:
-                result.resources.append(_resource_status(obj, status.assignment))
-                if (resource := unwrap_resource(obj)) and (
-                    warning := explain_missing_fencing(resource, group, self._machine.get)
-                ):
-                    _append_message(result.resources[-1], warning)
-                active = status.assignment.node
-                if obj.HasField("virtual_ip") and (not active or applies_to_node(obj.virtual_ip.spec, active)):
-                    result.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
-                if obj.HasField("postgresql"):
-                    result.resources[-1].database.CopyFrom(database_status.database_view(group, obj.postgresql, view))
-                if view is not None and obj.HasField("postgresql"):
-                    _add_database_replicas(result.resources[-1])
-                if obj.HasField("replicated_directory"):
-                    _add_directory_replicas(result.resources[-1], group, obj.replicated_directory, view)
-                if view is not None and obj.ocf_resource.spec.promotable:
-                    _add_promotable_instances(result.resources[-1], group.metadata.name, view)
-            elif obj.HasField("monitor"):
-                result.monitors.extend(_monitor_statuses(obj.monitor, status.assignment))
-        if monitors := proofs.proof_monitors(self._machine.members_of(group.metadata.name).values()):
-            result.proof.CopyFrom(api.ProofView(results=proofs.list_results(group, monitors)))
+        overrun, status = inputs.overrun, group.status
+        result = describe_group(self._machine, group, view, inputs)
         info = view.groups.get(group.metadata.name) if view is not None else None
         reported: list[api.ResourceView | api.MonitorView] = [*result.resources, *result.monitors]
         for report in reported:
@@ -379,8 +311,7 @@ class StatusBuilder:
                 report, condition_of(node, view) if node is not None and view is not None else None
             )
         reason = get_prose(status, "reason")
-        set_prose(result, maintenance=get_prose(status, "maintenance"))
-        result.in_maintenance = bool(status.maintenance or (view and info and explain_maintenance(info, view)))
+        result.in_maintenance |= bool(view and info and explain_maintenance(info, view))
         if view is None:
             result.phase, reason = Phase.BLOCKED.value, self._explain_no_quorum(status)
         if view is None or info is None:
@@ -502,98 +433,6 @@ def _certificate_warning(node: str, status: pb.NodeStatus, now: float) -> str:
         date=day,
         node=node,
     )
-
-
-def _is_drill_overdue(group: pb.Group) -> bool:
-    """Return whether two scheduled drills should have run since the last one."""
-    if not group.spec.HasField("drill"):
-        return False
-    last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
-    return protobuf_time_conversion.now().seconds > last.seconds + 2 * seconds(group.spec.drill.every)
-
-
-def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceView:
-    """Return a resource's status as last reported. A report from an older epoch is disregarded."""
-    stored = unwrap_resource(obj)
-    assert stored is not None, "members of a group are resources"
-    result = api.ResourceView(kind=kind_name(stored), name=stored.metadata.name)
-    status = stored.status
-    is_current = status.epoch == assignment.epoch or (
-        status.epoch == assignment.previous_epoch and assignment.previous_node
-    )
-    if not assignment.node and not assignment.previous_node:
-        result.state = "Stopped"
-    elif is_current:
-        message = get_prose(status, "message")
-        result.state, result.node = displayed_state_and_node(status.state or "Unknown", status.node, message)
-        set_prose(result, message=message)
-        result.servers.update(status.servers)
-    else:
-        result.node, result.state = assignment.node, "Unknown"
-    return result
-
-
-def _add_database_replicas(result: api.ResourceView) -> None:
-    """Append the messages of the database replicas on reachable nodes, except for the node that serves."""
-    for replica in result.database.replicas:
-        if replica.message and replica.node != result.node:
-            _append_message(result, concat(replica.node, ": ", get_prose(replica, "message")))
-    for reachable in result.database.replicas:
-        if reachable.details.backup.warning:
-            _append_message(result, concat(reachable.node, ": ", get_prose(reachable.details.backup, "warning")))
-
-
-def _add_promotable_instances(result: api.ResourceView, group: str, view: ClusterView) -> None:
-    """Append for each other node whether its instance could be promoted, and why not."""
-    if group in view.groups and (text := promotable_eligibility.describe(result.name, view.groups[group], view)):
-        _append_message(result, text)
-
-
-def _add_directory_replicas(
-    result: api.ResourceView, group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None
-) -> None:
-    replicas = list(directory_replica_status.replica_views(group, directory, view))
-    result.copies.extend(replicas)
-    if directory_replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
-        return
-    if summary := directory_replica_status.summarize_unhealthy_replicas(replicas):
-        _append_message(result, summary)
-
-
-def _append_message(result: api.ResourceView, text: str) -> None:
-    set_prose(result, message=join_texts("; ", filter(None, (get_prose(result, "message"), text))))
-
-
-def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[api.MonitorView]:
-    """Return a monitor's status as last reported by each node that runs it."""
-    spec = monitor.spec
-    common = api.MonitorView(
-        name=monitor.metadata.name, watches=monitor_type(spec), action=mpb.MonitorSpec.Action.Name(spec.action)
-    )
-    views = []
-    for node, result in sorted(monitor.status.nodes.items()):
-        if result.state == "Idle" or (result.epoch and (node, result.epoch) != (assignment.node, assignment.epoch)):
-            continue  # not running, or the result is from another epoch
-        if not covers_node(spec, node):
-            continue
-        views.append(api.MonitorView(node=node, state=result.state, message=result.message, codes=result.codes))
-        views[-1].MergeFrom(common)
-    if (
-        not views
-        and spec.nodes
-        and assignment.node
-        and not monitored_nodes(spec, [*spec.nodes, assignment.node], assignment.node)
-    ):
-        return []  # None of its nodes has the role in which it runs, so no result is due.
-    if not views:
-        message = (
-            msg("group_status.monitor_not_running", "not running on any node yet")
-            if assignment.node
-            else msg("group_status.monitor_group_stopped", "the group is stopped")
-        )
-        views.append(api.MonitorView(state="Waiting", message=message, codes=encode_codes(message)))
-        views[-1].MergeFrom(common)
-    return views
 
 
 def partial_packet_loss_advice(faults: Iterable[str]) -> str:

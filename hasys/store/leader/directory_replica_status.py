@@ -6,7 +6,7 @@ The status combines what each node reports about its own replica with what the p
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
@@ -37,9 +37,14 @@ def is_awaiting_restart(group: pb.Group, directory: pb.ReplicatedDirectory) -> b
 
 
 def replica_views(
-    group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None, now: Timestamp | None = None
+    group: pb.Group,
+    directory: pb.ReplicatedDirectory,
+    view: ClusterView | None,
+    now: Timestamp | None = None,
+    *,
+    lost: Collection[str] = (),
 ) -> Iterator[api.CopyView]:
-    """Yield the replica status for each node of the group."""
+    """Yield the replica status for each node of the group. ``lost`` names the lost nodes if there is no ``view``."""
     now = now or protobuf_time_conversion.now()
     record, reports = group.status.directories, directory.status.copies
     primary = reports.get(record.writer)
@@ -54,22 +59,22 @@ def replica_views(
     is_serving = primary is not None and primary.state == "Writing" and not _is_lost(record.writer, view)
     for node in nodes:
         report, progress = reports.get(node), secondaries.get(node)
-        lost = _is_lost(node, view)
+        is_lost = node in lost or _is_lost(node, view)
         modified = report is not None and report.directory.notes.modified
         replica, why = api.CopyView(node=node), ""
         if node == record.writer and is_serving:
             replica.state = "Writing"
-        elif node in record.members and lost:
+        elif node in record.members and is_lost:
             # An idle primary drops a lost replica only at its next write. Without a primary, the state has to show
             # which node to power on.
             replica.state, why = "Unknown" if is_serving else "InStep", _NODE_LOST
         elif node in record.members and (report is None or not _is_unusable(report, record.members[node])):
             replica.state = "InStep"
         elif progress is not None and progress.far and progress.HasField("until") and not modified:
-            replica.state, why = "Following", _NODE_LOST if lost else get_prose(progress, "why")
+            replica.state, why = "Following", _NODE_LOST if is_lost else get_prose(progress, "why")
             _add_age(replica, progress, now)
-        elif lost or report is None:
-            replica.state, why = "Behind" if record.members else "Unknown", _NODE_LOST if lost else ""
+        elif is_lost or report is None:
+            replica.state, why = "Behind" if record.members else "Unknown", _NODE_LOST if is_lost else ""
         elif report.state == "Broken" or (modified and not report.directory.notes.joining):
             replica.state, why = "Broken", get_prose(report, "message")
             if primary is not None and primary.state == "Writing":

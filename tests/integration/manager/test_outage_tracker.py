@@ -9,13 +9,13 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.server.local_status_without_quorum import ServingGroup, serving_groups
 from hasys.manager.database import Database
 from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability
 from hasys.manager.history.event_store import ALL_TIME, TimeSpan
 from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupStatePeriod, OutageTracker
+from hasys.observation.reader import ServingGroup, serving_groups
 from hasys.util import group_state_files
 from hasys.util.group_state_files import GroupState
 from hasys.v1 import api_pb2 as api

@@ -40,9 +40,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
         "node/doctor/bgp.py", "reconciler/network/connection_holds.py", "reconciler/connection_sync/service.py",
         "resources/spec_defaults.py", "store/indexed_objects.py",
-        "store/leader/cluster_status_builder.py", "conversion/placement_input.py", "store/transaction.py",
+        "store/leader/group_status.py", "conversion/placement_input.py", "store/transaction.py",
         # Farms, monitors, sites and three other kinds refer to addresses.
-        "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
+        "api/schema/farm_expansion.py", "observation/groups.py",
         "reconciler/network/farm_lookup.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/kinds/dns_name.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
@@ -109,7 +109,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/drills/backups.py",
         "node/doctor/", "api/server/major_version_updates.py",
         "reconciler/drills/coordinator.py", "reconciler/replicas/",
-        "store/leader/cluster_status_builder.py", "workflows/membership/node_preparation.py",
+        "store/leader/group_status.py", "workflows/membership/node_preparation.py",
         "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "conversion/placement_input.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
@@ -125,7 +125,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/", "reconciler/host/package_upgrades.py",
         "node/doctor/", "reconciler/drills/coordinator.py", "reconciler/replicas/",
-        "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
+        "store/leader/directory_replica_status.py", "store/leader/group_status.py",
         "conversion/placement_input.py",
         "placement/replicated_data/directories.py", "workflows/replica_rebuild.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
@@ -199,7 +199,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # A promotable resource has an instance on each node, with a record and reports of its own.
         "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/promotion_updates.py",
-        "store/leader/cluster_status_builder.py",
+        "store/leader/group_status.py",
         "conversion/placement_input.py", "cli/output/lost_node_state_masking.py",
     ),
 }  # fmt: skip

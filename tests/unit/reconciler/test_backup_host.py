@@ -9,7 +9,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from hasys.api.server.local_status_without_quorum import add_local_backups
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import Phase
 from hasys.reconciler.backups.host import AgentHost
@@ -17,7 +16,6 @@ from hasys.reconciler.backups.interfaces import BackupRequest, Duty
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import pattern
 
@@ -78,10 +76,8 @@ async def test_status_has_what_cannot_be_reported(tmp_path: Path) -> None:
     host.record_event("GroupBackupFailed", "full")
     with pytest.raises(Unavailable):
         await host.report(pb.GroupBackupStatus(failure="full"))
-    add_local_backups(tmp_path, view := api.GroupView(name="web", backup={"overdue": True}))
-    assert (view.backup.status.failure, view.backup.overdue) == ("full", False)
-    assert [event.reason for event in view.backup.unrecorded] == ["GroupBackupFailed"]
+    assert agent.reporter.unsent_backups == {"web": pb.GroupBackupStatus(failure="full", node="n1")}
+    assert [event.reason for event in agent.reporter.outbox.list_events()] == ["GroupBackupFailed"]
 
     await host.report(pb.GroupBackupStatus(failure="full"))
-    add_local_backups(tmp_path, view := api.GroupView(name="web"))
-    assert not view.HasField("backup")
+    assert not agent.reporter.unsent_backups

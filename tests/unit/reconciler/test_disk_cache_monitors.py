@@ -37,12 +37,14 @@ def test_plan_from_the_disk_cache_covers_restart_commands(tmp_path: Path, cache:
     assert restart_command_entries(restored, cleaner, "web") == restart_command_entries(cache, cleaner, "web") != ()
 
 
-@pytest.mark.parametrize("stale", [False, True])
-def test_monitors_run_only_when_they_come_from_a_store(
-    cache: ObjectCache, stale: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("serving_epoch", [0, 1])
+def test_monitors_from_the_disk_cache_run_only_where_their_group_serves(
+    cache: ObjectCache, serving_epoch: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cache.stale = stale
+    cache.stale = True
+    for monitor in cache.monitors("web").values():
+        monitor.spec.on = monitor.spec.All
     monkeypatch.setattr("hasys.reconciler.monitoring.monitor_manager.HostMetrics", MagicMock())
     monkeypatch.setattr(MonitorManager, "_start", start := MagicMock())
-    MonitorManager(MagicMock(node="n1", cache=cache), MagicMock(), MagicMock()).reconcile("web", 1)
-    assert start.called is not stale
+    MonitorManager(MagicMock(node="n1", cache=cache), MagicMock(), MagicMock()).reconcile("web", serving_epoch)
+    assert start.called is bool(serving_epoch)

@@ -119,7 +119,7 @@ async def test_timed_stop_ends_unless_it_is_renewed(tmp_path: Path, is_paused: b
         for _ in range(3):
             await anyio.sleep(STOP_SECONDS - 5)
             assert not survivor.agent.running
-            assert any(obj.group.status.starts_at for obj in survivor.operations.list_objects().objects)
+            assert any(obj.group.status.starts_at for obj in survivor.operations.observe().objects)
             await survivor.stop_for_a_time(is_renewal=True)
         await anyio.sleep(STOP_SECONDS + 5)
         await survivor.stop_for_a_time(is_renewal=True)

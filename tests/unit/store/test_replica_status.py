@@ -9,7 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.json_output import replica_json
 from hasys.api.schema.replica_progress import describe_replica_progress
 from hasys.store.leader import directory_replica_status
-from hasys.store.leader.cluster_status_builder import _add_directory_replicas
+from hasys.store.leader.group_status import _add_directory_replicas
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message

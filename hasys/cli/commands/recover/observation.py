@@ -44,7 +44,7 @@ from hasys.node.recovery.plan import (
     unknown_loss,
     with_killed_programs,
 )
-from hasys.node.recovery.quorum_override import merge_local_guard_status
+from hasys.node.recovery.quorum_override import add_local_observation
 from hasys.node.recovery.unfinished_restore import read_remedy
 from hasys.node.supervision.process_specs import member_roles
 from hasys.placement import replicated_data
@@ -145,7 +145,7 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
     groups = _by_name(persistent_object_cache.read_objects(config))
     for name in sorted(groups.keys() - {group.name for group in status.groups}):  # A restarted store may know none.
         status.groups.add(name=name, phase=Phase.BLOCKED.value, stopped=groups[name].status.assignment.stopped)
-    await merge_local_guard_status(status)
+    await add_local_observation(status)
     for view in status.groups:
         view.stopped |= view.phase == Phase.STOPPED  # The store does not know of a stop without a majority.
     for name in await _find_groups_with_blocked_writes(config):

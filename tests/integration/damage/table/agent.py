@@ -21,7 +21,7 @@ from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.scheduled_jobs import CONFFILE_DIR
 from hasys.model.two_node_replica_record import LocalRecord
-from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.cluster import event_outbox, persistent_object_cache
 from hasys.reconciler.drills.coordinator import DrillCoordinator
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.replicas.postgresql import two_node_record_file
@@ -46,6 +46,7 @@ from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.restore.records import Copy, read_record, write_record
 from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
 from tests.integration.damage.places import postgres_cluster
 from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files
 
@@ -205,6 +206,12 @@ FILES = [
         _TERM_NOTE_WRITERS,
         _write_term_note,
         lambda root: term_note.read(root / "data/promotable/1.term"),
+    ),
+    *record_files(
+        "data/uncommitted-events",
+        ("reconciler/cluster/event_outbox.py:write",),
+        lambda root, count: event_outbox.write(root / "data/uncommitted-events", [pb.Event(id="a", epoch=count)]),
+        lambda root: event_outbox.read(root / "data/uncommitted-events"),
     ),
     *record_files(
         "data/last-known",

@@ -1,0 +1,156 @@
+"""Record on one of two nodes what a leader would record, while there is none (decision 0108).
+
+These events only inform people. With a witness, the other side may have a leader, and tells the story itself.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+
+import anyio
+
+from hasys.api.schema.kinds import Ref
+from hasys.guard.client import OverrideReport
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError
+from hasys.model.farm_names import is_instance
+from hasys.model.placement_records import NodeState
+from hasys.reconciler.cluster.batched_report_sender import Reporter, build_event
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.guard.connection import GuardConnection
+from hasys.reconciler.state_sender_base import ChangeSender
+from hasys.util.group_state_files import GroupState
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+MIN_SILENCE_SECONDS = 2.0
+"""A store that has just started has no connections yet, so the guard must have missed the peer for this long too."""
+MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.25, 2.0
+_START_REASONS = ("FailoverStarted", "RestartOnNode")
+
+
+class LoneHistory(ChangeSender):
+    """Turns takeovers, the states of this node's groups, and the loss and return of the peer into events.
+
+    Call ``schedule_send`` when the guard gains or loses its leader. ``states`` come from an earlier agent.
+    """
+
+    def __init__(
+        self,
+        node: str,
+        cache: ObjectCache,
+        guard: GuardConnection,
+        reporter: Reporter,
+        fetch_status: Callable[[], Awaitable[api.StatusResponse]],
+        is_pair: Callable[[], bool],
+        states: Mapping[str, GroupState],
+    ) -> None:
+        super().__init__("cannot tell whether the other node is lost")
+        self._node, self._cache, self._guard, self._reporter = node, cache, guard, reporter
+        self._fetch_status, self._is_pair = fetch_status, is_pair
+        self._states = dict(states)
+        self._failed: set[str] = {group for group, state in states.items() if state is GroupState.FAILED}
+        """The groups whose failure this node may have recorded. A leader that has not seen it would never end it."""
+        self._lost: set[str] = set()
+        self._poll_seconds = MIN_POLL_SECONDS
+
+    # ------------------------------------------------------------------ Groups
+    def on_state(self, group: str, state: GroupState, *, failure: str = "", stop_cause: str = "") -> None:
+        """Record a change of a group's state. ``stop_cause`` is empty unless the group stops on request."""
+        previous, self._states[group] = self._states.get(group, GroupState.INACTIVE), state
+        plan = self._guard.plan_of(group)
+        is_alone = not self._guard.has_leader and self._may_hold_alone(group)
+        if state is previous or plan is None or is_instance(group) or not (is_alone or group in self._failed):
+            return
+        ref = Ref("Group", "", group)
+        if state is GroupState.SERVING or (state is GroupState.INACTIVE and stop_cause):
+            self._failed.discard(group)
+            reason, cause = ("GroupRunning", "") if state is GroupState.SERVING else ("GroupStopped", stop_cause)
+            self._reporter.record_event(reason, ref, plan.epoch, cause)
+        elif state is GroupState.FAILED and is_alone:
+            self._failed.add(group)
+            self._reporter.record_event("GroupFailed", ref, plan.epoch, failure)
+
+    def _may_hold_alone(self, group: str) -> bool:
+        return self._is_pair() or self._guard.override_of(group) is not None
+
+    async def describe_takeover(self, report: OverrideReport) -> pb.Event | None:
+        """Return the event with which a takeover begins, or None if the report is about something else."""
+        override = self._guard.override_of(report.group)
+        if not report.begun or override is None or override.epoch != report.epoch or not override.by_policy:
+            return None
+        ref, stored = Ref("Group", "", report.group), self._cache.groups.get(report.group, pb.Group()).status.assignment
+        earlier = (event for event in self._list_starts(report.group) if event.epoch < report.epoch)
+        previous = stored.node or stored.last_node
+        if previous in ("", self._node) or any(earlier):
+            return build_event("RestartOnNode", ref, self._node, report.epoch, report.cause)
+        silence = (await self._guard.fetch_status()).get("silence", 0.0)
+        return build_event("FailoverStarted", ref, self._node, report.epoch, report.cause, silence, previous=previous)
+
+    def ends_takeover(self, report: OverrideReport) -> bool:
+        """Return whether the report is about the end of a takeover that no leader knows of yet."""
+        return not report.begun and any(event.epoch == report.epoch for event in self._list_starts(report.group))
+
+    def _list_starts(self, group: str) -> list[pb.Event]:
+        events = self._reporter.outbox.list_events()
+        return [event for event in events if event.reason in _START_REASONS and event.regarding.name == group]
+
+    # ------------------------------------------------------------------ The peer
+    async def run(self) -> None:
+        await self._reporter.outbox.load()
+        last = {e.node: e.reason for e in self._reporter.outbox.list_events() if e.reason in ("NodeLost", "NodeReady")}
+        self._lost = {node for node, reason in last.items() if reason == "NodeLost"}
+        self.schedule_send()
+        await super().run()
+
+    async def _send(self) -> None:
+        try:
+            is_done = await (self._record_returns() if self._guard.has_leader else self._record_losses())
+        except HasysError as error:
+            log.debug("cannot tell whether the other node is lost: %s", error)
+            is_done = False
+        if is_done:
+            self._poll_seconds = MIN_POLL_SECONDS
+        else:
+            await anyio.sleep(self._poll_seconds)
+            self._poll_seconds = min(1.2 * self._poll_seconds, MAX_POLL_SECONDS)
+            self.schedule_send()
+
+    def _is_recorded_as_ready(self, name: str) -> bool:
+        status = self._cache.nodes.get(name, pb.Node()).status
+        return status.state in (NodeState.READY, NodeState.DRAINED) and not status.shutdown_boot_id
+
+    async def _record_losses(self) -> bool:
+        """Record the loss of a peer that the last leader had seen alive, and return whether none is left to lose."""
+        if not self._is_pair():
+            return self._cache.synced
+        peers = {name for name in self._cache.nodes if name != self._node and self._is_recorded_as_ready(name)}
+        if peers <= self._lost:
+            return self._cache.synced
+        guard = await self._guard.fetch_status()
+        if guard.get("silence", 0.0) < MIN_SILENCE_SECONDS or guard["cut_off"]:
+            return False
+        status = await self._fetch_status()
+        for node in status.nodes if status.cluster.member == self._node and not self._guard.has_leader else ():
+            if node.name in peers - self._lost and node.state == NodeState.LOST:
+                self._lost.add(node.name)
+                cause = msg("node_status.unreachable_from", "unreachable from {node}", node=self._node)
+                self._reporter.record_event("NodeLost", Ref("Node", "", node.name), 0, cause, guard["silence"])
+        return peers <= self._lost
+
+    async def _record_returns(self) -> bool:
+        """Record the return of a peer whose loss the leader has not seen, and return whether none is awaited."""
+        if not self._lost:
+            return True
+        if any(event.reason == "NodeLost" for event in self._reporter.outbox.list_events()) or self._cache.stale:
+            return False  # The leader's own event about the return could precede that about the loss.
+        status = await self._fetch_status()
+        for node in status.nodes if status.cluster.quorum else ():
+            if node.name in self._lost and node.state in (NodeState.READY, NodeState.DRAINED):
+                self._lost.remove(node.name)
+                self._reporter.record_event("NodeReady", Ref("Node", "", node.name), 0, "")
+        self._lost = set(filter(self._is_recorded_as_ready, self._lost))  # The leader tells the rest of the others.
+        return not self._lost
