@@ -14,11 +14,13 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.prose_fields import get_prose, prose_fields, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
+from hasys.api.schema.reasons import reason_message, stored_reason, text_checksum
 from hasys.model import placement_records
 from hasys.model.coded_messages import encode_codes
 from hasys.model.database_replica_record import MajorVersionChange, ReplicaRecord
 from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.message_codes import NO_REASON
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
@@ -54,6 +56,7 @@ def group_record(status: pb.GroupStatus) -> placement_records.GroupRecord:
             earlier=tuple((holder.node, holder.epoch) for holder in assignment.earlier),
         ),
         phase=placement_records.Phase(status.phase or "Stopped"),
+        typed_reason=stored_reason(status),
         failures={
             node: _from_message(placement_records.GroupFailureRecord, failure)
             for node, failure in status.failures.items()
@@ -124,9 +127,12 @@ def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, 
         status.phase_since.CopyFrom(now)
     copies = {name: replica_record_message(copies) for name, copies in record.copies.items()}
     directories = in_sync_set_message(record.directories) if record.directories.generation else None
+    has_reason = record.typed_reason != NO_REASON
     changed = {
         "phase": record.phase.value, "assignment": assignment, "failures": failures, "copies": copies,
         "directories": directories, "loss_accepted_epoch": record.loss_accepted_epoch or None,
+        "typed_reason": reason_message(record.typed_reason) if has_reason else None,
+        "reason_checksum": text_checksum(record.reason) if has_reason else None,
     }  # fmt: skip
     until = Timestamp(seconds=record.paused_until) if record.paused_until else None
     values = _field_values(record) | changed | {"paused_until": until}

@@ -1,7 +1,8 @@
 """The phrases by which older versions recognize a message, and the matchers for messages from those versions.
 
-This is the only module that may decide anything from the wording of a hasys message. Readers use a code or field first
-and fall back to a matcher. Writers build their messages from these phrases, because an older reader has nothing else.
+This is the only module that may decide anything from the wording of a hasys message, or from its translation codes.
+Readers use a field first and fall back to a matcher. Writers build their messages from these phrases, because an older
+reader has nothing else. For the same reason, they keep the translation codes and the arguments that are named here.
 
 The phrases must not change while upgrades from commit 72836f7e are supported; the rest of each sentence may. The
 cluster level does not end that period: it covers only the stores, and a guard, agent, CLI or manager can be older.
@@ -11,8 +12,8 @@ from __future__ import annotations
 
 import re
 
-from hasys.model.coded_messages import msg
-from hasys.model.message_codes import DIFFERENT, SAME, Code
+from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.message_codes import DIFFERENT, NO_REASON, SAME, Code, Reason, ReasonKind
 
 MOVE_BLOCKED = "a move would fail: "
 NO_MULTICAST = "deaf: "
@@ -29,6 +30,37 @@ NO_MAJORITY = "no majority: "
 
 _VERDICT = re.compile(rf"{REPLICA_ON} (\S+) ({REPLICA_SAME}|{REPLICA_DIFFERENT})")
 _UNKNOWN_KIND = re.compile(r"kind '(\w+)' is unknown")
+
+_REASONS_BY_CODE = {
+    "placement.token_on_failed_disk": (ReasonKind.HOLDER_DISK_FAILED, "node"),
+    "placement.awaits_agent": (ReasonKind.AWAITS_AGENT, "node"),
+    "placement.runs_without_agent": (ReasonKind.UNMONITORED, "node"),
+    "placement.remote_takeover_possible": (ReasonKind.TAKEOVER_POSSIBLE, "names"),
+    "placement.not_released": (ReasonKind.NOT_RELEASED, "node"),
+    "placement.lost_holder": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.lost_override_holder": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.two_nodes_need_fence_confirm": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.lost_without_last_resort": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.lost_and_fence_failed": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.last_node_needs_fence_confirm": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.awaits_lost_node": (ReasonKind.LOST_NODE_UNCONFIRMED, "node"),
+    "placement.awaits_majority": (ReasonKind.LAST_NODE_MODE_ENDING, ""),
+    "placement.restore_needs_choice": (ReasonKind.REPLICA_CHOICE_NEEDED, "node"),
+    "placement.restore_awaits_nodes": (ReasonKind.REPLICA_CHOICE_NEEDED, ""),
+    "placement.choice_overwrites_others": (ReasonKind.REPLICA_CHOICE_NEEDED, ""),
+    "placement.voters_unreachable": (ReasonKind.VOTERS_UNREACHABLE, "names"),
+    "placement.quorum_depends_on_node": (ReasonKind.NEEDED_FOR_MAJORITY, "node"),
+}
+"""The kind of each message, and its argument that lists the nodes. The first entry that a text contains applies."""
+
+
+def derive_reason(text: str) -> Reason:
+    """Return the typed reason of a group whose status has only a text, because its leader runs 0.4.0 or earlier."""
+    arguments = {message.code: message.arguments for message in iter_coded_messages(text)}
+    for code, (kind, name) in _REASONS_BY_CODE.items():
+        if code in arguments:
+            return Reason(kind, tuple(filter(None, arguments[code].get(name, "").split(", "))))
+    return NO_REASON
 
 
 def parse_move_blocker(message: str) -> str:

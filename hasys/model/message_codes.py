@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from hasys.model.value_class import value_class
+
 
 class Code(StrEnum):
     """A code that accompanies a message. The values are part of the API, and readers ignore those they do not know."""
@@ -25,6 +27,48 @@ class Code(StrEnum):
     UNKNOWN_KIND = "UnknownKind"
     """In the trailer ``hasys-reason``, followed by ``/KIND``: the server does not know this kind of object."""
 
+
+class ReasonKind(StrEnum):
+    """The causes of a state on which some program acts. The values are part of the API.
+
+    Each docstring names the nodes that accompany the kind. A state that needs no special treatment has no kind.
+    """
+
+    # Why a group does not serve, or is degraded.
+    LOST_NODE_UNCONFIRMED = "LostNodeUnconfirmed"
+    """The group waits until this lost node is back, or is confirmed to be off."""
+    TAKEOVER_POSSIBLE = "TakeoverPossible"
+    """These unreachable members may have taken over without the others."""
+    LAST_NODE_MODE_ENDING = "LastNodeModeEnding"
+    """A node can take the group as soon as the last-node mode has ended."""
+    NOT_RELEASED = "NotReleased"
+    """This node still uses the resources of the group."""
+    HOLDER_DISK_FAILED = "HolderDiskFailed"
+    """This node cannot hand the group over, because its disk is not writable."""
+    AWAITS_AGENT = "AwaitsAgent"
+    """The group cannot start on this node, whose agent is not running."""
+    UNMONITORED = "Unmonitored"
+    """The group runs on this node without an agent."""
+    REPLICA_CHOICE_NEEDED = "ReplicaChoiceNeeded"
+    """After a restore, an operator must choose a replica. The node is the likely newest one, if hasys can tell."""
+
+    # Why a group would not survive the loss of its node.
+    NEEDED_FOR_MAJORITY = "NeededForMajority"
+    """The majority needs this node, although every voter is reachable."""
+    VOTERS_UNREACHABLE = "VotersUnreachable"
+    """The majority needs the node of the group for as long as these voters are unreachable."""
+
+
+@value_class
+class Reason:
+    """The cause of a state in the form on which programs decide. It accompanies the text for users."""
+
+    kind: str = ""
+    """A :class:`ReasonKind`, a kind of a later version, or ""."""
+    nodes: tuple[str, ...] = ()
+
+
+NO_REASON = Reason()
 
 SAME, DIFFERENT = "same", "different"
 """A directory worker's verdicts on a replica."""

@@ -16,6 +16,7 @@ from zlib import crc32
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet
+from hasys.model.message_codes import NO_REASON, Reason
 from hasys.model.value_class import value_class
 
 RECOVERY_JUMP = 1_000_000_000
@@ -244,6 +245,8 @@ class GroupRecord:
     assignment: Assignment = Assignment()
     phase: Phase = Phase.STOPPED
     reason: str = ""
+    typed_reason: Reason = NO_REASON
+    """The cause that ``reason`` describes, for programs. Placement itself never reads it."""
     paused: bool = False
     paused_until: int = 0
     """The time at which the pause expires, in seconds since 1970. 0 if it does not expire."""

@@ -11,6 +11,7 @@ import math
 from dataclasses import replace
 
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import Assignment, Phase
 from hasys.placement import (
     adoptions,
@@ -64,8 +65,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
             ),
         )
         return
-    if reason := _explain_possible_site_takeover(builder, name):
-        _record_phase(builder, name, (Phase.BLOCKED, reason))
+    if blocked := _block_on_possible_takeover(builder, name):
+        _record_phase(builder, name, blocked)
         return
     if previous_holder_wait.adopt_override(builder, name):
         _record_phase(builder, name, None)
@@ -113,12 +114,12 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         _schedule_holder_checks(builder, name)
 
 
-def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
-    """Return why the group may be running at another site or on another survivor, or ""."""
+def _block_on_possible_takeover(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Block the group if it may be running at another site or on another survivor."""
     view, group = builder.view, builder.groups[name]
     survivor = "" if name in view.served_groups else view.awaited_survivor
     if survivor and view.has_competitor:
-        return msg(
+        return Phase.BLOCKED, msg(
             "placement.competing_survivor",
             "{node} has continued alone too; run 'hasys recover' to choose the server whose data to keep",
             node=survivor,
@@ -130,12 +131,14 @@ def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
         )
         < 2
     ):
-        return ""
-    return msg(
+        return None
+    members = tuple(filter(None, (survivor, *view.awaited_members)))
+    text = msg(
         "placement.remote_takeover_possible",
         "{names} may have taken over and cannot be reached; if there was no takeover, run 'hasys cluster site confirm'",
-        names=", ".join(filter(None, (survivor, *view.awaited_members))),
+        names=", ".join(members),
     )
+    return Phase.BLOCKED, text, Reason(ReasonKind.TAKEOVER_POSSIBLE, members)
 
 
 def _try_drain_farm_instance(builder: DecisionBuilder, name: str) -> bool:
@@ -191,7 +194,8 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     group = builder.groups[name]
     if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
         phase_override = Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=group.assignment.node)
-    phase, reason = phase_override or phase_of(group, moved=builder.has_new_epoch(name))
+    state = phase_override or phase_of(group, moved=builder.has_new_epoch(name))
+    phase, reason, typed = state if len(state) == 3 else (*state, NO_REASON)
     may_be_restarting = phase_override is None and phase in (Phase.STARTING, Phase.DEGRADED)
     restart = in_place_restart.find_running(group, builder.view) if may_be_restarting else None
     if restart is not None:
@@ -212,8 +216,8 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:
         builder.set_group_assignment(name, pruned)
     record = builder.groups[name].record
-    if (record.phase, record.reason) != (phase, reason):
-        builder.set_group_record(name, replace(record, phase=phase, reason=reason))
+    if (record.phase, record.reason, record.typed_reason) != (phase, reason, typed):
+        builder.set_group_record(name, replace(record, phase=phase, reason=reason, typed_reason=typed))
     is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
     is_handed_back = group.adoption is not None and group.adoption.phase.is_handed_back  # The service keeps running.
     if is_new_phase and phase in _PHASE_EVENTS and not (is_reported_by_farm or is_handed_back or restart):

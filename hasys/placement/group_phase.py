@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group, Resource
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import Reason
 from hasys.model.placement_records import Phase, ResourceState, boot_hash
 
-PhaseOverride = tuple[Phase, str] | None
-"""The phase and reason of a group that is waiting for something, or None to derive them from its resources."""
+PhaseOverride = tuple[Phase, str] | tuple[Phase, str, Reason] | None
+"""The phase and reason of a group that is waiting for something, or None to derive them from its resources.
+
+A typed reason follows the text if a program has to recognize the cause.
+"""
 
 
 def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:

@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Role
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.placement import adoptions, directory_replica_eligibility, farm_relays, group_rules, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
@@ -175,11 +176,24 @@ def _describe_takeover_faults(view: ClusterView) -> str:
     return join_texts("; ", (concat(name, ": ", node.seen.message) for name, node in nodes if node.seen.message))
 
 
+def classify_problem(problem: str, group: Group, view: ClusterView) -> Reason:
+    """Return the typed reason for a result of :func:`explain_not_redundant` with the same group and view."""
+    holder = group.assignment.node
+    if not problem or problem != describe_quorum_loss(holder, view):
+        return NO_REASON
+    if unreachable := _list_unreachable_voters(holder, view):
+        return Reason(ReasonKind.VOTERS_UNREACHABLE, unreachable)
+    return Reason(ReasonKind.NEEDED_FOR_MAJORITY, (holder,))
+
+
+def _list_unreachable_voters(node: str, view: ClusterView) -> tuple[str, ...]:
+    voters = sorted(voting_members(view).items())
+    return tuple(name for name, info in voters if not info.seen.connected and name != node)
+
+
 def describe_quorum_loss(node: str, view: ClusterView) -> str:
     """Describe the consequence of losing a node that is needed for a majority."""
-    unreachable = [
-        name for name, info in sorted(voting_members(view).items()) if not info.seen.connected and name != node
-    ]
+    unreachable = _list_unreachable_voters(node, view)
     return msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node=node) + (
         ": " + msg("placement.voters_unreachable", "{names} unreachable", names=", ".join(unreachable))
         if unreachable

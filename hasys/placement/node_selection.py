@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
@@ -40,14 +41,12 @@ def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if not condition.is_ready and not promotable_eligibility.must_return_to(node, group, view):
         return msg("placement.node_state", "{state}, {reason}", state=condition.state.value, reason=condition.reason)
     if view.is_excluded(node):
-        for other in sorted(view.token_nodes & view.nodes.keys()):
-            if condition_of(view.nodes[other], view).is_lost and not view.nodes[other].record.fence_confirmed:
-                return msg(
-                    "placement.awaits_lost_node",
-                    "it takes no group until {node} is back, or is powered off and you run 'hasys fence-confirm "
-                    "{node}'",
-                    node=other,
-                )
+        if other := _find_unconfirmed_token_node(view):
+            return msg(
+                "placement.awaits_lost_node",
+                "it takes no group until {node} is back, or is powered off and you run 'hasys fence-confirm {node}'",
+                node=other,
+            )
         return msg("placement.awaits_majority", "it takes no group until the last-node mode has ended")
     if node != group.assignment.node and (reason := maintenance.explain_node_maintenance(node, view)):
         return reason
@@ -59,6 +58,21 @@ def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
     )
+
+
+def _find_unconfirmed_token_node(view: ClusterView) -> str:
+    """Return a lost node that may still hold tokens, or ""."""
+    nodes = (view.nodes[name] for name in sorted(view.token_nodes & view.nodes.keys()))
+    return next((n.name for n in nodes if condition_of(n, view).is_lost and not n.record.fence_confirmed), "")
+
+
+def find_exclusion_reason(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> Reason:
+    """Return what the group waits for if the last-node mode keeps it off one of its Ready nodes."""
+    nodes = (view.nodes[name] for name in set(group.nodes_by_priority).difference(without) if name in view.nodes)
+    if not any(view.is_excluded(node.name) and condition_of(node, view).is_ready for node in nodes):
+        return NO_REASON
+    lost = _find_unconfirmed_token_node(view)
+    return Reason(ReasonKind.LOST_NODE_UNCONFIRMED, (lost,)) if lost else Reason(ReasonKind.LAST_NODE_MODE_ENDING)
 
 
 def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import concat, msg
+from hasys.model.message_codes import Reason, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
@@ -72,24 +73,30 @@ def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride
         )
         node = lost[0] if lost else ""
         if has_override and node and not builder.nodes[node].record.fence_confirmed:
-            return Phase.BLOCKED, (
+            return _await_confirmation(
+                node,
                 msg(
                     "placement.lost_override_holder",
                     "{node} may still hold the group under a quorum override; start {node}, or make sure that "
                     "it is powered off and run 'hasys fence-confirm {node}'",
                     node=node,
-                )
+                ),
             )
         if node and not has_override and not _may_guard_be_starting(builder):
-            return Phase.BLOCKED, (
+            return _await_confirmation(
+                node,
                 msg(
                     "placement.lost_holder",
                     "{node} may still hold the group; start {node}, or make sure that it is powered off and "
                     "run 'hasys fence-confirm {node}'",
                     node=node,
-                )
+                ),
             )
     return None
+
+
+def _await_confirmation(node: str, text: str) -> PhaseOverride:
+    return Phase.BLOCKED, text, Reason(ReasonKind.LOST_NODE_UNCONFIRMED, (node,))
 
 
 def _may_guard_be_starting(builder: DecisionBuilder) -> bool:
@@ -105,18 +112,24 @@ def block_until_fence_confirmed(builder: DecisionBuilder, name: str, cause: str)
     """
     holder = builder.groups[name].assignment.node
     if builder.view.absent_voter:
-        return Phase.BLOCKED, msg(
-            "placement.last_node_needs_fence_confirm",
-            "{cause}; in the last-node mode, {node} may still be serving; start or reconnect it, or make sure that it "
-            "is powered off and run 'hasys fence-confirm {node}'",
+        return _await_confirmation(
+            holder,
+            msg(
+                "placement.last_node_needs_fence_confirm",
+                "{cause}; in the last-node mode, {node} may still be serving; start or reconnect it, or make sure "
+                "that it is powered off and run 'hasys fence-confirm {node}'",
+                cause=cause,
+                node=holder,
+            ),
+        )
+    return _await_confirmation(
+        holder,
+        msg(
+            "placement.two_nodes_need_fence_confirm",
+            "{cause}; without a third voter, the group does not move until you run 'hasys fence-confirm {node}'",
             cause=cause,
             node=holder,
-        )
-    return Phase.BLOCKED, msg(
-        "placement.two_nodes_need_fence_confirm",
-        "{cause}; without a third voter, the group does not move until you run 'hasys fence-confirm {node}'",
-        cause=cause,
-        node=holder,
+        ),
     )
 
 
@@ -134,16 +147,17 @@ def keep_on_failed_disk(builder: DecisionBuilder, name: str, situation: GroupSit
         Phase.RUNNING,
         Phase.DEGRADED,
     )
-    return Phase.DEGRADED if is_serving else Phase.BLOCKED, _describe_stuck_token(group.assignment.node)
+    return _report_stuck_token(Phase.DEGRADED if is_serving else Phase.BLOCKED, group.assignment.node)
 
 
-def _describe_stuck_token(node: str) -> str:
-    return msg(
+def _report_stuck_token(phase: Phase, node: str) -> PhaseOverride:
+    text = msg(
         "placement.token_on_failed_disk",
         "the disk of {node} is not writable, so in the last-node mode it cannot hand the group over; repair the disk, "
         "or power {node} off and run 'hasys recover'",
         node=node,
     )
+    return phase, text, Reason(ReasonKind.HOLDER_DISK_FAILED, (node,))
 
 
 def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
@@ -173,41 +187,42 @@ def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOv
                 and not node.record.fence_confirmed
                 and node.fencing is None
             ):
-                return Phase.BLOCKED, (
+                return _await_confirmation(
+                    node.name,
                     msg(
                         "placement.lost_without_last_resort",
                         "{node} is lost and may still be using the group's disks, because nothing stops it "
                         "(lastResort: none); make sure that {node} is powered off and run 'hasys fence-confirm "
                         "{node}'",
                         node=node.name,
-                    )
+                    ),
                 )
             fence_error = node.fencing.record.failed if node.fencing is not None else ""
             if fence_error and not node.record.fence_confirmed:
-                return Phase.BLOCKED, (
+                return _await_confirmation(
+                    node.name,
                     msg(
                         "placement.lost_and_fence_failed",
                         "{node} is lost and may still be running the group, and fencing failed: {error}; make "
                         "sure that {node} is powered off and run 'hasys fence-confirm {node}'",
                         node=node.name,
                         error=fence_error,
-                    )
+                    ),
                 )
             continue
         if is_token_stuck(builder, node.name):
-            return Phase.BLOCKED, _describe_stuck_token(node.name)
+            return _report_stuck_token(Phase.BLOCKED, node.name)
         if name in node.seen.in_use and builder.check_deadline_or_schedule(_release_deadline(builder, group)):
             detail = concat(": ", node.seen.message) if node.seen.message else ""
-            return Phase.BLOCKED, (
-                msg(
-                    "placement.not_released",
-                    "{node} has not released the group's resources{detail}; {next_step} once {node} releases "
-                    "them or is rebooted",
-                    node=node.name,
-                    detail=detail,
-                    next_step=next_step,
-                )
+            text = msg(
+                "placement.not_released",
+                "{node} has not released the group's resources{detail}; {next_step} once {node} releases "
+                "them or is rebooted",
+                node=node.name,
+                detail=detail,
+                next_step=next_step,
             )
+            return Phase.BLOCKED, text, Reason(ReasonKind.NOT_RELEASED, (node.name,))
     return None
 
 
@@ -231,7 +246,7 @@ def _keep_blocked_during_discovery(builder: DecisionBuilder, name: str) -> Phase
     holder = group.assignment.node
     is_unseen = holder in builder.nodes and builder.get_node_condition(holder) is NOT_SEEN_YET
     return (
-        (group.phase, group.record.reason)
+        (group.phase, group.record.reason, group.record.typed_reason)
         if group.phase is Phase.BLOCKED and is_unseen and not builder.has_new_epoch(name)
         else None
     )

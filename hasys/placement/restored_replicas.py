@@ -15,6 +15,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.placement.database_eligibility import usable_histories
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import condition_of
@@ -55,28 +56,30 @@ def _find_proven_newest(group: Group, resource: str) -> str:
     return newest[0] if len(newest) == 1 and is_comparable else ""
 
 
-def offer_forced_start(group: Group, view: ClusterView) -> str:
-    """Return a suffix for the reason of a group that a restore has left blocked, or "" for any other group.
+def offer_forced_start(group: Group, view: ClusterView) -> tuple[str, Reason]:
+    """Return a suffix for the reason of a group that a restore has left blocked, and the typed reason.
 
-    It names the command that starts the group from the newest replica that is available.
+    The suffix names the command that starts the group from the newest replica that is available. It is "" for any other
+    group.
     """
     all_data = data_of(group)
     undecided = (data for data in all_data if data.is_undecided)
     if not any(data.explain_loss(node, view) for data in undecided for node in group.nodes_by_priority):
-        return ""
+        return "", NO_REASON
+    no_preference = Reason(ReasonKind.REPLICA_CHOICE_NEEDED)
     if not all(data.keeps_diverged_data for data in all_data):  # A wrong guess could not be corrected.
         return "; " + msg(
             "placement.choice_overwrites_others",
             "find the node with the newest data, and run 'hasys failover {group} --force --accept-loss --to NODE'; "
             "the data of the other nodes is then overwritten",
             group=group.name,
-        )
+        ), no_preference
     ready = [
         node for node in group.nodes_by_priority if node in view.nodes and condition_of(view.nodes[node], view).is_ready
     ]
     usable = [node for node in ready if all(data.rank_replica(node) is not None for data in all_data)]
     if not usable:
-        return ""
+        return "", NO_REASON
     node = max(usable, key=lambda node: [data.rank_replica(node) or () for data in all_data])
     extra_flag = " --accept-inconsistent" if any(data.is_inconsistent(node) for data in all_data) else ""
     command = f"hasys failover {group.name} --force --accept-loss{extra_flag} --to {node}"
@@ -87,12 +90,12 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
             "run '{command}'",
             names=", ".join(absent),
             command=command,
-        )
+        ), no_preference
     if not all(data.has_reported(other) for data in all_data for other in ready):
-        return ""  # A node that has just started reports within seconds.
+        return "", NO_REASON  # A node that has just started reports within seconds.
     return "; " + msg(
         "placement.restore_needs_choice",
         "hasys cannot prove which replica is the newest; to start from the one on {node}, run '{command}'",
         node=node,
         command=command,
-    )
+    ), Reason(ReasonKind.REPLICA_CHOICE_NEEDED, (node,))

@@ -12,6 +12,7 @@ from functools import partial
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, msg
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import GroupFailureRecord, NodeState, Phase
 from hasys.placement import (
     agent_loss,
@@ -104,7 +105,9 @@ def _handle_lost_agent(builder: DecisionBuilder, name: str) -> PhaseOverride:
             "the group cannot start on {node}, whose agent is not running; run 'hasys doctor' on {node}",
             node=node.name,
         )
-        return _fail_over(builder, name, cause) if is_replaceable and not group.owner else (Phase.STARTING, cause)
+        if is_replaceable and not group.owner:
+            return _fail_over(builder, name, cause)
+        return Phase.STARTING, cause, Reason(ReasonKind.AWAITS_AGENT, (node.name,))
     if is_replaceable:
         return None
     reason = msg(
@@ -112,7 +115,7 @@ def _handle_lost_agent(builder: DecisionBuilder, name: str) -> PhaseOverride:
         "the group is not monitored, because the agent of {node} is not running; run 'hasys doctor' on {node}",
         node=node.name,
     )
-    return _mark_degraded(group, builder.view, reason)
+    return _mark_degraded(group, builder.view, reason, Reason(ReasonKind.UNMONITORED, (node.name,)))
 
 
 def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
@@ -133,20 +136,7 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
             else msg("placement.waiting_for_any_node", "waiting for a node that may still be starting")
         )
     if node is None:
-        is_planned = any(
-            builder.nodes[candidate].is_leaving for candidate in group.nodes_by_priority if candidate in builder.nodes
-        )
-        return Phase.STOPPED if is_planned else Phase.BLOCKED, (
-            msg(
-                "placement.no_eligible_node",
-                "no node can run the group: {reason}",
-                reason=node_selection.describe_ineligible_nodes(group, builder.view),
-            )
-            + (
-                rule_enforcement.offer_anchor_switchover(group, builder.view)
-                or restored_replicas.offer_forced_start(group, builder.view)
-            )
-        )
+        return _report_no_eligible_node(group, builder.view)
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
     builder.set_group_assignment(
         name,
@@ -161,6 +151,20 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
     )
     builder.add_group_event(name, "GroupAssigned", node=node, cause=cause)
     return None
+
+
+def _report_no_eligible_node(group: Group, view: ClusterView) -> PhaseOverride:
+    is_planned = any(view.nodes[node].is_leaving for node in group.nodes_by_priority if node in view.nodes)
+    text = msg(
+        "placement.no_eligible_node",
+        "no node can run the group: {reason}",
+        reason=node_selection.describe_ineligible_nodes(group, view),
+    )
+    advice, choice = rule_enforcement.offer_anchor_switchover(group, view), NO_REASON
+    if not advice:
+        advice, choice = restored_replicas.offer_forced_start(group, view)
+    exclusion = node_selection.find_exclusion_reason(group, view)
+    return Phase.STOPPED if is_planned else Phase.BLOCKED, text + advice, exclusion if exclusion.kind else choice
 
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
@@ -189,12 +193,13 @@ def _fail_over(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
         )
     if node is None:
         obstacles = node_selection.describe_ineligible_nodes(group, builder.view, without=[holder])
-        return Phase.BLOCKED, msg(
+        text = msg(
             "placement.no_failover_target",
             "{cause}; no other node can take the group: {reason}",
             cause=cause,
             reason=obstacles,
         )
+        return Phase.BLOCKED, text, node_selection.find_exclusion_reason(group, builder.view, without=[holder])
     _revoke_and_reassign(builder, name, node, cause)
     return None
 
@@ -226,12 +231,13 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
         )
     excluded = [] if elsewhere else [candidate.node for candidate in group.candidates if candidate.node != holder]
     obstacles = node_selection.describe_ineligible_nodes(group, builder.view, without=excluded)
-    return Phase.BLOCKED, msg(
+    text = msg(
         "placement.waiting_for_eligible_node",
         "{cause}; waiting for an eligible node: {reason}",
         cause=cause,
         reason=obstacles,
     )
+    return Phase.BLOCKED, text, node_selection.find_exclusion_reason(group, builder.view, without=excluded)
 
 
 def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
@@ -391,11 +397,11 @@ def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     )
 
 
-def _mark_degraded(group: Group, view: ClusterView, reason: str) -> PhaseOverride:
+def _mark_degraded(group: Group, view: ClusterView, reason: str, typed: Reason = NO_REASON) -> PhaseOverride:
     """Mark a serving group as Degraded. Any other phase that follows from its resources takes precedence."""
     phase, detail = phase_of(group, moved=False)
     return (
-        (Phase.DEGRADED, concat(reason, "; ", detail) if detail else reason)
+        (Phase.DEGRADED, concat(reason, "; ", detail) if detail else reason, typed)
         if phase in (Phase.RUNNING, Phase.DEGRADED) and not has_stale_reports(group, view)
         else None
     )

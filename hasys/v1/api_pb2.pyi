@@ -3032,6 +3032,8 @@ class GroupView(_message.Message):
     FAILOVER_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
+    TYPED_REASON_FIELD_NUMBER: _builtins.int
+    TYPED_ALONE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     mode: _builtins.str
@@ -3146,6 +3148,14 @@ class GroupView(_message.Message):
     def adoption(self) -> Global___AdoptionView:
         """Present if "hasys protect --from" created the group."""
 
+    @_builtins.property
+    def typed_reason(self) -> _objects_pb2.TypedReason:
+        """The cause that `reason` describes. Absent if the leader runs 0.4.0 or earlier."""
+
+    @_builtins.property
+    def typed_alone(self) -> _objects_pb2.TypedReason:
+        """The cause that `alone` describes. Absent if the leader runs 0.4.0 or earlier."""
+
     def __init__(
         self,
         *,
@@ -3190,11 +3200,13 @@ class GroupView(_message.Message):
         failover: Global___FailoverView | None = ...,
         role: _builtins.str = ...,
         adoption: Global___AdoptionView | None = ...,
+        typed_reason: _objects_pb2.TypedReason | None = ...,
+        typed_alone: _objects_pb2.TypedReason | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover", b"failover", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since", "starts_in", b"starts_in"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover", b"failover", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since", "starts_in", b"starts_in", "typed_alone", b"typed_alone", "typed_reason", b"typed_reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover", b"failover", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "starts_in", b"starts_in", "stopped", b"stopped", "uncompared", b"uncompared"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover", b"failover", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "starts_in", b"starts_in", "stopped", b"stopped", "typed_alone", b"typed_alone", "typed_reason", b"typed_reason", "uncompared", b"uncompared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

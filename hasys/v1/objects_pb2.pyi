@@ -1251,6 +1251,8 @@ class GroupStatus(_message.Message):
     ADOPTION_FIELD_NUMBER: _builtins.int
     LOSS_ACCEPTED_EPOCH_FIELD_NUMBER: _builtins.int
     COMPARISON_FIELD_NUMBER: _builtins.int
+    TYPED_REASON_FIELD_NUMBER: _builtins.int
+    REASON_CHECKSUM_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
     """Part of the API contract: Stopped | Starting | Running | Degraded | Stopping | FailingOver | Failed | Blocked"""
@@ -1281,6 +1283,8 @@ class GroupStatus(_message.Message):
     """When the destination expires, in seconds since 1970."""
     loss_accepted_epoch: _builtins.int
     """The epoch in which an operator gave up the data of a promotable OcfResource on the other nodes. From cluster level 26."""
+    reason_checksum: _builtins.int
+    """With `typed_reason`: the CRC-32 of `reason`. If it differs, an older leader has replaced only the text."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1333,6 +1337,10 @@ class GroupStatus(_message.Message):
     def comparison(self) -> Global___Comparison:
         """How the nodes differ in what the group depends on. Absent if they do not."""
 
+    @_builtins.property
+    def typed_reason(self) -> Global___TypedReason:
+        """The cause that `reason` describes, if it has a kind. Prefer that of GroupView."""
+
     def __init__(
         self,
         *,
@@ -1363,17 +1371,50 @@ class GroupStatus(_message.Message):
         adoption: Global___Adoption | None = ...,
         loss_accepted_epoch: _builtins.int | None = ...,
         comparison: Global___Comparison | None = ...,
+        typed_reason: Global___TypedReason | None = ...,
+        reason_checksum: _builtins.int = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since", "restore", b"restore", "sandbox", b"sandbox"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since", "restore", b"restore", "sandbox", b"sandbox", "typed_reason", b"typed_reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "restore", b"restore", "sandbox", b"sandbox", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "reason_checksum", b"reason_checksum", "resources_version", b"resources_version", "restore", b"restore", "sandbox", b"sandbox", "starts_at", b"starts_at", "stuck", b"stuck", "typed_reason", b"typed_reason", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__loss_accepted_epoch: _TypeAlias = _typing.Literal["loss_accepted_epoch"]  # noqa: Y015
     _WhichOneofArgType__loss_accepted_epoch: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__loss_accepted_epoch) -> _WhichOneofReturnType__loss_accepted_epoch | None: ...
 
 Global___GroupStatus: _TypeAlias = GroupStatus  # noqa: Y015
+
+@_typing.final
+class TypedReason(_message.Message):
+    """The cause of a state, for programs. It accompanies a text, whose wording may change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """LostNodeUnconfirmed | TakeoverPossible | LastNodeModeEnding | NotReleased | HolderDiskFailed | AwaitsAgent |
+    Unmonitored | ReplicaChoiceNeeded | NeededForMajority | VotersUnreachable. More values may be added.
+    Empty if the cause has no kind.
+    """
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes that the cause concerns."""
+
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "nodes", b"nodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TypedReason: _TypeAlias = TypedReason  # noqa: Y015
 
 @_typing.final
 class Comparison(_message.Message):

@@ -22,6 +22,7 @@ from hasys.api.schema.protobuf_time_conversion import (
     nanoseconds,
     seconds,
 )
+from hasys.api.schema.reasons import redundancy_reason
 from hasys.api.schema.replica_progress import describe_verification
 from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
 from hasys.cli.output.database_config import describe_configuration_problems
@@ -38,7 +39,8 @@ from hasys.cli.output.restore_summary import summarize_restore
 from hasys.cli.output.status_headline import list_headlines, without_repeated_causes
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
-from hasys.model.coded_messages import concat, iter_coded_messages, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import ReasonKind
 from hasys.model.two_node_assumptions import describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -109,9 +111,9 @@ def render_status(
 
 def _needs_manual_failover(status: api.StatusResponse) -> bool:
     """Return whether the policy ``safe`` keeps a group from being redundant, other than as a step of a change."""
-    codes = (part.code for group in status.groups for part in iter_coded_messages(get_prose(group, "alone")))
+    kinds = (ReasonKind.NEEDED_FOR_MAJORITY, ReasonKind.VOTERS_UNREACHABLE)
     is_safe = status.cluster.policy == "safe" and not status.cluster.policy_change
-    return is_safe and "placement.quorum_depends_on_node" in codes
+    return is_safe and any(redundancy_reason(group).kind in kinds for group in status.groups)
 
 
 EVENT_COLUMNS = ("TIME", "TYPE", "REASON", "OBJECT", "NODE", "MESSAGE")

@@ -11,8 +11,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.reasons import group_reason
 from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
 from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.node.recovery import split_brain
 from hasys.node.recovery.plan import (
@@ -33,22 +35,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
-FENCE_WAIT_CODES = (
-    "placement.lost_holder", "placement.lost_override_holder", "placement.two_nodes_need_fence_confirm",
-    "placement.lost_without_last_resort", "placement.lost_and_fence_failed",
-    "placement.last_node_needs_fence_confirm", "placement.awaits_lost_node",
-)  # fmt: skip
-"""The reasons that end when the node in their argument ``node`` is confirmed to be off."""
-SITE_WAIT_CODE = "placement.remote_takeover_possible"
-MODE_WAIT_CODE = "placement.awaits_majority"
-RELEASE_WAIT_CODE = "placement.not_released"
-FAILED_HOLDER_CODE = "placement.token_on_failed_disk"
-DIVERGED_CODE = "recover.directories_diverged"
 UNUSABLE_DATA_CODE = "postgresql.data_incomplete"
-NO_AGENT_CODE = "placement.runs_without_agent"
-AGENT_WAIT_CODE = "placement.awaits_agent"
-NEWEST_REPLICA_CODE = "placement.restore_needs_choice"
-RESTORE_CODES = (NEWEST_REPLICA_CODE, "placement.restore_awaits_nodes", "placement.choice_overwrites_others")
 _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 _APPLY_RECORD_PREFIX = "unfinished-apply."
 _MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
@@ -273,16 +260,17 @@ class _Diagnosis:
         subject = (group.name, "") if group.maintenance else ("", holder.name)
         if group.in_maintenance and holder.state != "Lost" and self._propose(Step(Action.END_MAINTENANCE, *subject)):
             return
-        if FAILED_HOLDER_CODE in _reason_codes(group):  # No move can finish until that node is powered off.
+        kind = group_reason(group).kind
+        if kind == ReasonKind.HOLDER_DISK_FAILED:  # No move can finish until that node is powered off.
             plan.obstacles.append(_describe(group))
-        elif AGENT_WAIT_CODE in _reason_codes(group):
+        elif kind == ReasonKind.AWAITS_AGENT:
             advice = msg(
                 "recover.awaits_agent",
                 "If the agent of {node} does not start, power {node} off, and run 'hasys recover' on another server",
                 node=holder.name,
             )
             plan.obstacles.append(_with_last_resort(advice))
-        elif NO_AGENT_CODE in _reason_codes(group):
+        elif kind == ReasonKind.UNMONITORED:
             advice = msg(
                 "recover.unmonitored",
                 "hasys cannot tell whether {group} works on {node}. If it does not, power {node} off, and run "
@@ -306,16 +294,18 @@ class _Diagnosis:
             plan.obstacles.append(_describe(group))
 
     def _propose_start(self, group: api.GroupView) -> bool:
-        codes = _reason_codes(group)
-        if SITE_WAIT_CODE in codes:
-            return self._propose(Step(Action.CONFIRM_SITE, risks=nodes_off(codes[SITE_WAIT_CODE]["names"].split(", "))))
-        if RELEASE_WAIT_CODE in codes:
+        reason = group_reason(group)
+        if reason.kind == ReasonKind.TAKEOVER_POSSIBLE:
+            return self._propose(Step(Action.CONFIRM_SITE, risks=nodes_off(reason.nodes)))
+        if reason.kind == ReasonKind.NOT_RELEASED:
             return False
-        if node := next((codes[code]["node"] for code in FENCE_WAIT_CODES if code in codes), ""):
-            if is_new := self._propose_confirm_off(node):
+        if reason.kind == ReasonKind.LOST_NODE_UNCONFIRMED:
+            if is_new := any(map(self._propose_confirm_off, reason.nodes)):
                 self._plan.expected += self._lossy_steps(group)
             return is_new
-        if UNUSABLE_DATA_CODE in codes:  # The group was forced to a replica that can never start, so no retry helps.
+        if UNUSABLE_DATA_CODE in _reason_codes(
+            group
+        ):  # The group was forced to a replica that can never start, so no retry helps.
             assignment = self._stored(group.name).status.assignment
             if self._propose(*self._lossy_steps(group, unusable=assignment.node or assignment.last_node)):
                 return True
@@ -323,10 +313,10 @@ class _Diagnosis:
         if safe := [replace(step, node=forecast.target) for step, forecast in accepted if not forecast.loss]:
             return self._propose(*safe)  # If all have failed, the fault is in the service, and force would not help.
         for step, forecast in accepted:
-            if any(message.code == DIVERGED_CODE for message in iter_coded_messages(forecast.loss)):
+            if forecast.is_diverged:
                 risk = data_loss(group.name, forecast.target, forecast.loss)
                 return self._propose(replace(step, node=forecast.target, risks=(risk,)))
-        if MODE_WAIT_CODE in codes:
+        if reason.kind == ReasonKind.LAST_NODE_MODE_ENDING:
             self._plan.waits.append(_describe(group))
             return True
         nodes = [self._nodes[name] for name in self._candidates(group) if self._nodes[name].state != "Lost"]
@@ -378,9 +368,9 @@ class _Diagnosis:
         nodes = [name for name, forecast in forecasts.items() if forecast.loss and self._nodes[name].state == "Ready"]
         if not nodes or any(Step(Action.FAILOVER, group.name, name) in self._request.tried for name in group.nodes):
             return []
-        codes, assignment = _reason_codes(group), self._stored(group.name).status.assignment
-        if codes.keys() & RESTORE_CODES:  # The assignment is as old as the backup.
-            preferences = [[codes.get(NEWEST_REPLICA_CODE, {}).get("node", "")]]
+        reason, assignment = group_reason(group), self._stored(group.name).status.assignment
+        if reason.kind == ReasonKind.REPLICA_CHOICE_NEEDED:  # The assignment is as old as the backup.
+            preferences = [list(reason.nodes)]
         else:
             consistent = [name for name in nodes if not forecasts[name].is_inconsistent]
             preferences = [consistent, [assignment.node or assignment.last_node]]

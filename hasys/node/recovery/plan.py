@@ -116,6 +116,8 @@ class Forecast:
     loss: str = ""
     """Why the target lacks acknowledged writes, or ""."""
     is_inconsistent: bool = False
+    is_diverged: bool = False
+    """Whether the loss is that of another node that has written alone too, so that no node has all writes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from hasys.api.schema import differences, protobuf_time_conversion
 from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.failure_history import FailureHistory
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.reasons import reason_message, stored_reason
 from hasys.api.schema.unfinished_commands import records_to_show
 from hasys.config import GATEWAY, NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
@@ -31,7 +32,12 @@ from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import group_rules, network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
-from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant, explain_standby_not_ready
+from hasys.placement.group_redundancy_check import (
+    classify_problem,
+    explain_no_takeover,
+    explain_not_redundant,
+    explain_standby_not_ready,
+)
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import (
     DISK_NOT_WRITABLE,
@@ -346,6 +352,8 @@ class StatusBuilder:
             else explain_not_redundant(info, view) or explain_standby_not_ready(info, view)
         )
         set_prose(result, reason=reason, hindered=hindered, alone=alone, differences=info.differences)
+        result.typed_reason.CopyFrom(reason_message(stored_reason(status)))
+        result.typed_alone.CopyFrom(reason_message(classify_problem(alone, info, view)))
         result.redundant = not alone
         result.only_differences = bool(alone and (info.differences or info.failed_proofs)) and not (
             inputs.store_full or explain_no_takeover(info, view) or explain_standby_not_ready(info, view)

@@ -17,10 +17,12 @@ from hasys.api.schema.linked_units import find_anchor, get_linked_units
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.reasons import redundancy_reason
 from hasys.api.schema.replica_progress import describe_replica_progress
-from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
 from hasys.util.waiting import Attempts
@@ -244,28 +246,24 @@ def _initial_state(profile: ServiceProfile, group: str) -> Handback:
     return Handback(group, source, (source,), profile.units, enable=profile.is_enabled, boot_units=boot_units)
 
 
-async def wait_for_redundancy(cluster: Client, group: str) -> str:
-    """Wait briefly until the group would survive the loss of its node. Return why it would not, or ""."""
+async def wait_for_redundancy(cluster: Client, group: str) -> tuple[str, Reason]:
+    """Wait briefly until the group would survive the loss of its node. Return why it would not, or an empty text."""
     async for _ in Attempts(REDUNDANCY_TIMEOUT_SECONDS, POLL_SECONDS):
         # The status is read last, so that it reflects every comparison that the group shows.
         unreported = await _describe_unreported_link(cluster, (await cluster.get("Group", group)).group)
         status = await cluster.status(group)
         view = status.groups[0]
         if view.redundant and not unreported:
-            return ""
+            return "", NO_REASON
+        reason = redundancy_reason(view)
         resyncing = [replica for each in view.resources for replica in each.copies if replica.state == "Joining"]
-        if status.cluster.policy == "safe" and not resyncing and is_quorum_only_obstacle(get_prose(view, "alone")):
+        if status.cluster.policy == "safe" and not resyncing and reason.kind == ReasonKind.NEEDED_FOR_MAJORITY:
             break
         if view.only_differences and not await has_job_differences(cluster, group):
             break
     if resyncing and not view.redundant:
-        return describe_replica_progress(resyncing[0])
-    return unreported if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase
-
-
-def is_quorum_only_obstacle(reason: str) -> bool:
-    """Return whether a group is not redundant because the quorum needs its node, although no voter is missing."""
-    return [part.code for part in iter_coded_messages(reason)] == ["placement.quorum_depends_on_node"]
+        return describe_replica_progress(resyncing[0]), NO_REASON
+    return unreported if view.redundant else get_prose(view, "alone") or get_prose(view, "reason") or view.phase, reason
 
 
 async def _describe_unreported_link(cluster: Client, group: pb.Group) -> str:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TypeVar
 
+from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Node
+from hasys.model.message_codes import Reason, ReasonKind
 from hasys.model.placement_records import GroupRecord, NodeRecord, OperationRecord
 from hasys.placement import decide as decide_module
 from hasys.placement.decision import Decision, Event, RecordWrite
@@ -49,3 +51,8 @@ def decide(view: ClusterView, now: float) -> DecisionSummary:
 
 def condition_at(node: Node, now: float, view: ClusterView) -> NodeCondition:
     return condition_of(node, replace(view, now=now))
+
+
+def has_reason(record: GroupRecord, kind: ReasonKind, *nodes: str) -> bool:
+    """Return whether the record has this typed reason, and whether a client derives the same one from the text."""
+    return record.typed_reason == Reason(kind, nodes) == compat.derive_reason(record.reason)

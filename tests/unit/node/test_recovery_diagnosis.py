@@ -14,6 +14,7 @@ import pytest
 from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import parse_command
 from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.reasons import reason_message
 from hasys.cli.commands.recover import command, observation
 from hasys.cli.commands.recover.command import command_lines
 from hasys.config import Member
@@ -21,6 +22,7 @@ from hasys.guard.clone_detection import AddressClaim
 from hasys.model.coded_messages import CodedText
 from hasys.model.data_restore import describe_time
 from hasys.model.errors import Refused, TimedOut
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.node.recovery import addresses, diagnosis
 from hasys.node.recovery.plan import (
     Action,
@@ -39,7 +41,7 @@ from hasys.node.recovery.survivor import ContinuationPlan
 from hasys.store.survivor import Prospect
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.messages import has_message, pattern
+from tests.support.messages import has_message
 
 
 def reason(code: str, **arguments: str) -> str:
@@ -52,20 +54,25 @@ def cluster(
     *,
     n1: str = "Ready",
     n2: str = "Ready",
-    why: str = "",
+    why: str | Reason = NO_REASON,
     record: Any = None,
     **view: Any,
 ) -> Situation:
     """Return a cluster with a majority, whose group web was last assigned to n1.
 
     ``accepted`` lists forecasts such as ``Failover:n2``. The suffix ``!`` means a loss, and ``!!`` also a mixture.
+    A text as ``why`` comes from an older leader.
     """
     status = api.StatusResponse(nodes=[{"name": "n1", "state": n1}, {"name": "n2", "state": n2}])
     status.cluster.quorum = True
     if record is not None:
         fields = {"group": "web", "remedy": "hasys unprotect web", "interrupted": True, "host": "here", **record}
         status.cluster.unfinished_commands.add(**fields)
-    set_prose(status.groups.add(name="web", phase=phase, nodes={"n1": "", "n2": ""}, **view), reason=why)
+    group = status.groups.add(name="web", phase=phase, nodes={"n1": "", "n2": ""}, **view)
+    if isinstance(why, Reason):
+        group.typed_reason.CopyFrom(reason_message(why))
+    else:
+        set_prose(group, reason=why)
     forecasts = {}
     for entry in accepted.split():
         action, node = entry.rstrip("!").split(":")
@@ -109,7 +116,7 @@ def summarize(plan: Plan) -> str:
 
 ALL, WEB, TO_N2 = Request(), Request("web"), Request("web", "n2")
 RETRIED = Request(tried=[Step(Action.RETRY, "web", "n1")])
-MAY_HOLD = reason("placement.lost_holder", node="n1")
+MAY_HOLD = Reason(ReasonKind.LOST_NODE_UNCONFIRMED, ("n1",))
 UNUSABLE = reason(diagnosis.UNUSABLE_DATA_CODE)
 BOTH_LOSE = "Failover:n1! Failover:n2!"
 CASES = {
@@ -133,6 +140,11 @@ CASES = {
         "Failover n2 DataLoss",
     ),
     "only unusable data": (cluster("Failed", "Retry:n1 Failover:n2!", n2="Lost", why=UNUSABLE), RETRIED, "stuck"),
+    "older leader": (
+        cluster("Blocked", why=reason("placement.remote_takeover_possible", names="a, b")),
+        ALL,
+        "ConfirmSite NodeOff NodeOff",
+    ),
     "drained node has the data": (cluster("Stopped", "Failover:n2!", n1="Drained"), ALL, "Undrain n1"),
     "precondition": (cluster("Blocked", "Failover:n2", n1="Lost"), ALL, "Failover n2 Preconditions"),
     "outdated": (cluster("Blocked", "Failover:n2!", n1="Lost"), ALL, "Failover n2 DataLoss"),
@@ -151,18 +163,26 @@ CASES = {
         "stuck",
     ),
     "restored": (
-        cluster("Blocked", BOTH_LOSE, why=reason(diagnosis.NEWEST_REPLICA_CODE, node="n2")),
+        cluster("Blocked", BOTH_LOSE, why=Reason(ReasonKind.REPLICA_CHOICE_NEEDED, ("n2",))),
         ALL,
         "Failover n2 DataLoss",
     ),
-    "restored, newest unknown": (cluster("Blocked", BOTH_LOSE, why=reason(diagnosis.RESTORE_CODES[2])), ALL, "stuck"),
+    "restored, newest unknown": (
+        cluster("Blocked", BOTH_LOSE, why=Reason(ReasonKind.REPLICA_CHOICE_NEEDED)),
+        ALL,
+        "stuck",
+    ),
     "may still hold": (cluster("Blocked", "Switchover:n2", n1="Lost", why=MAY_HOLD), ALL, "FenceConfirm n1 NodeOff"),
     "may hold newer data": (
         cluster("Blocked", "Failover:n2!", n1="Lost", why=MAY_HOLD),
         ALL,
         "FenceConfirm n1 NodeOff, Failover n2 DataLoss",
     ),
-    "last-node mode ends": (cluster("Blocked", "Failover:n2", why=reason(diagnosis.MODE_WAIT_CODE)), ALL, "wait"),
+    "last-node mode ends": (
+        cluster("Blocked", "Failover:n2", why=Reason(ReasonKind.LAST_NODE_MODE_ENDING)),
+        ALL,
+        "wait",
+    ),
     "peer lost again": (
         Situation(
             api.StatusResponse(
@@ -178,9 +198,9 @@ CASES = {
         ALL,
         "stuck",
     ),
-    "not released": (cluster("Blocked", "Failover:n2", why=reason(diagnosis.RELEASE_WAIT_CODE)), ALL, "stuck"),
+    "not released": (cluster("Blocked", "Failover:n2", why=Reason(ReasonKind.NOT_RELEASED)), ALL, "stuck"),
     "other site silent": (
-        cluster("Blocked", why=reason(diagnosis.SITE_WAIT_CODE, names="dr")),
+        cluster("Blocked", why=Reason(ReasonKind.TAKEOVER_POSSIBLE, ("dr",))),
         ALL,
         "ConfirmSite NodeOff",
     ),
@@ -191,12 +211,12 @@ CASES = {
     "keep the DR site": (sites(), Request(node="dr1"), "YieldSite n1 DataLoss"),
     "two survivors": (sites(rival="n2"), TO_N2, "YieldSite n1 DataLoss"),
     "holder with a dead disk": (
-        cluster("Blocked", "Switchover:n2", why=reason(diagnosis.FAILED_HOLDER_CODE)),
+        cluster("Blocked", "Switchover:n2", why=Reason(ReasonKind.HOLDER_DISK_FAILED)),
         ALL,
         "stuck",
     ),
-    "holder without an agent": (cluster("Degraded", why=reason(diagnosis.NO_AGENT_CODE)), ALL, "stuck"),
-    "booted without an agent": (cluster("Starting", why=reason(diagnosis.AGENT_WAIT_CODE)), ALL, "stuck"),
+    "holder without an agent": (cluster("Degraded", why=Reason(ReasonKind.UNMONITORED)), ALL, "stuck"),
+    "booted without an agent": (cluster("Starting", why=Reason(ReasonKind.AWAITS_AGENT)), ALL, "stuck"),
     "keep a third site": (sites(), Request(node="x1"), "stuck"),
     "idle site yields by itself": (sites(quorum=False), TO_N2, "wait"),
     "no takeover after yielding": (alone(Action.TAKE_OVER_SITE), Request(tried=[Step(Action.YIELD_SITE)]), "wait"),
@@ -272,22 +292,6 @@ def test_held_instance_is_found_and_its_node_is_asked_to_skip_the_quarantine(mon
     command._execute(None, 1, Step(Action.SKIP_QUARANTINE, "web", "n2"))
     _, node, call, _ = call_step.call_args.args
     assert (node, parse_command(call.command)) == ("n2", group_steps.skip_quarantine("web"))
-
-
-def test_messages_on_which_decisions_depend_have_their_arguments() -> None:
-    expected = {
-        **{code: {"node": "x"} for code in (*diagnosis.FENCE_WAIT_CODES, diagnosis.NEWEST_REPLICA_CODE)},
-        **{
-            code: {}
-            for code in (*diagnosis.RESTORE_CODES[1:], diagnosis.RELEASE_WAIT_CODE, observation.ASYNCHRONOUS_CODE)
-        },
-        **{code: {} for code in (*observation.OTHERS_ALIVE_CODES, diagnosis.MODE_WAIT_CODE)},
-        diagnosis.SITE_WAIT_CODE: {"names": "x"},
-        diagnosis.UNUSABLE_DATA_CODE: {},
-        observation.HELD_CODE: {},
-        observation.LOSS_CODE: {"reason": "x"},
-    }
-    assert all(pattern(code, **arguments) for code, arguments in expected.items())
 
 
 def test_remedy_is_split_without_a_shell() -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Resource
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase, ResourceState
 from hasys.model.timing import PROFILES
 from hasys.placement import group_decisions
@@ -15,6 +16,7 @@ from hasys.placement.agent_loss import find_groups_replaceable_after_crash, find
 from hasys.placement.decision_builder import DecisionBuilder
 from tests.support.messages import has_message
 from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import has_reason
 
 NOW = 100.0
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
@@ -73,6 +75,7 @@ def test_status_names_the_lost_agent_of_a_group_that_stays(standby, seconds, is_
     record = builder.groups["web"].record
     assert record.phase is (Phase.DEGRADED if is_degraded else Phase.RUNNING)
     assert has_message(record.reason, "placement.runs_without_agent") == is_degraded
+    assert has_reason(record, ReasonKind.UNMONITORED, "n1") == is_degraded
 
 
 @pytest.mark.parametrize(
@@ -105,3 +108,4 @@ def test_group_of_a_node_that_boots_without_an_agent_moves_or_names_the_cause(ha
     assert record.assignment.node == node
     assert record.phase not in (Phase.RUNNING, Phase.DEGRADED)
     assert node == "n2" or has_message(record.reason, "placement.awaits_agent") == has_data
+    assert has_reason(record, ReasonKind.AWAITS_AGENT, "n1") == (has_data and node != "n2")

@@ -6,11 +6,18 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.model import compat
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.displayed_node_role import role_of
-from hasys.placement.group_redundancy_check import STABLE_SECONDS, explain_not_redundant, explain_standby_not_ready
+from hasys.placement.group_redundancy_check import (
+    STABLE_SECONDS,
+    classify_problem,
+    explain_not_redundant,
+    explain_standby_not_ready,
+)
 from hasys.placement.what_if import predict_node_loss
 from tests.proofs import proves
 from tests.support.messages import english
@@ -125,6 +132,21 @@ def test_a30_lost_redundancy_is_reported_with_reason_once_stable() -> None:
     reason = "n2: " + english("placement.node_state", state="NotReady", reason=english("node_condition.no_agent"))
     assert redundancy_messages(decision) == [english("event.RedundancyLost", group="web", node="n1", cause=reason)]
     assert decision.groups["web"].alone == reason
+
+
+@pytest.mark.parametrize(
+    ("is_needed", "is_connected", "expected"),
+    [
+        (True, True, Reason(ReasonKind.NEEDED_FOR_MAJORITY, ("n1",))),
+        (True, False, Reason(ReasonKind.VOTERS_UNREACHABLE, ("w",))),
+        (False, True, NO_REASON),
+    ],
+)
+def test_dependence_on_the_majority_has_a_typed_reason(is_needed: bool, is_connected: bool, expected: Reason) -> None:
+    witness = with_changes(Node("w", Role.WITNESS), connected=is_connected)
+    view = serving_view(SINCE, with_changes(healthy_node("n2", SINCE), connected=True), witness, needed=is_needed)
+    problem = explain_not_redundant(view.groups["web"], view)
+    assert classify_problem(problem, view.groups["web"], view) == expected == compat.derive_reason(problem)
 
 
 def test_a30_brief_store_outage_is_not_reported() -> None:

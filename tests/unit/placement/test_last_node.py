@@ -9,13 +9,14 @@ import pytest
 from hasys.model.cluster_view import ClusterView, Fencing, Group, Operation, OperationType
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP
 from hasys.placement.decision import FenceRequest
 from hasys.placement.group_redundancy_check import explain_not_redundant
 from tests.support.messages import has_message
 from tests.support.placement.builders import with_changes
-from tests.support.placement.decisions import decide
+from tests.support.placement.decisions import decide, has_reason
 from tests.support.placement.directories import IN_SYNC_SET, NOW, make_group, make_view
 
 RECORD = ReplicaRecord("system", "n1", 1, "n2", line=3, number=3)
@@ -34,6 +35,7 @@ def view_of(group: Group, *operations: Operation, absent: str = "w", lost: str =
 
 def test_group_of_a_lost_node_moves_only_if_that_is_confirmed_off_or_has_no_token() -> None:
     assert has_message(decide(view_of(PLAIN), NOW).groups["shop"].reason, "placement.last_node_needs_fence_confirm")
+    assert has_reason(decide(view_of(PLAIN), NOW).groups["shop"], ReasonKind.LOST_NODE_UNCONFIRMED, "n1")
     for view in (view_of(PLAIN, fence_confirmed=True), view_of(PLAIN, absent="n1")):
         assert decide(view, NOW).groups["shop"].assignment.node == "n2"
 
@@ -54,6 +56,7 @@ def test_group_stays_on_a_node_whose_disk_cannot_delete_the_token(released: dict
     group = decide(view_of(PLAIN, lost="", disk_failed=True, released=released), NOW).groups["shop"]
     assert (group.assignment, group.phase) == (PLAIN.assignment, phase)
     assert has_message(group.reason, "placement.token_on_failed_disk", node="n1")
+    assert has_reason(group, ReasonKind.HOLDER_DISK_FAILED, "n1")
 
 
 def test_forced_records_outrun_what_the_lost_node_did_alone() -> None:
@@ -68,6 +71,19 @@ def test_forced_records_outrun_what_the_lost_node_did_alone() -> None:
 def test_returned_node_is_refused_until_the_mode_has_ended(kind: OperationType) -> None:
     decision = decide(view_of(PLAIN, replace(FORCE, type=kind), absent="n2", lost=""), NOW)
     assert has_message(decision.operations["op"].message, "placement.awaits_majority")
+
+
+@pytest.mark.parametrize("is_confirmed", [False, True])
+def test_returned_node_waits_for_the_lost_one_and_then_for_the_end_of_the_mode(is_confirmed: bool) -> None:
+    unassigned = with_changes(PLAIN, assignment=replace(PLAIN.assignment, node=""))
+    group = decide(view_of(unassigned, absent="n2", fence_confirmed=is_confirmed), NOW).groups["shop"]
+    assert has_reason(group, ReasonKind.LAST_NODE_MODE_ENDING) == is_confirmed
+    assert has_reason(group, ReasonKind.LOST_NODE_UNCONFIRMED, "n1") != is_confirmed
+
+
+def test_group_waits_for_members_that_may_have_taken_over() -> None:
+    group = decide(replace(make_view(PLAIN), awaited_survivor="n2"), NOW).groups["shop"]
+    assert has_reason(group, ReasonKind.TAKEOVER_POSSIBLE, "n2")
 
 
 @pytest.mark.parametrize("absent", ["w", "n1"])

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Assignment, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.group_redundancy_check import explain_not_redundant
@@ -15,7 +16,7 @@ from hasys.placement.node_conditions import discovery_deadline
 from tests.proofs import proves
 from tests.support.messages import has_message
 from tests.support.placement.builders import make_node, with_changes
-from tests.support.placement.decisions import decide
+from tests.support.placement.decisions import decide, has_reason
 
 TIMING = PROFILES["default"]
 NOW = 100.0
@@ -120,6 +121,7 @@ def test_unreachable_node_with_possible_override_is_named_as_blocker() -> None:
     record = decide(view, NOW).groups["web"]
     assert record.phase is Phase.BLOCKED
     assert has_message(record.reason, "placement.lost_override_holder", node="n2")
+    assert has_reason(record, ReasonKind.LOST_NODE_UNCONFIRMED, "n2")
     confirmed = replace(view, nodes={**view.nodes, "n2": with_changes(unreachable, fence_confirmed=True)})
     assert all(record.phase is not Phase.BLOCKED for record in decide(confirmed, NOW).groups.values())
 

@@ -9,8 +9,10 @@ import pytest
 from hasys.model.cluster_view import DatabaseReplica, DirectoryReplica, Group, Operation, OperationType
 from hasys.model.database_replica_record import UNKNOWN_SYSTEM, DatabaseHistory, ReplicaRecord
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata, merge_offline_changes
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import RECOVERY_JUMP, Assignment, GroupRecord, Phase
 from tests.support.messages import has_message
+from tests.support.placement.decisions import has_reason
 from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group
 
 RESTORED = Assignment(epoch=RECOVERY_JUMP + 4)
@@ -69,12 +71,14 @@ def test_without_proof_the_group_is_blocked_and_the_best_replica_is_offered(
     record = decide_for(database_group(n1=n1, n2=n2)).groups["shop"]
     assert (record.phase, record.assignment.node) == (Phase.BLOCKED, "")
     assert has_message(record.reason, "placement.restore_needs_choice", command=offered_command("n2"))
+    assert has_reason(record, ReasonKind.REPLICA_CHOICE_NEEDED, "n2")
 
 
 def test_database_waits_for_a_node_that_is_down() -> None:
     record = decide_for(database_group(n2=primary(3)), unreachable="n1").groups["shop"]
     assert (record.phase, record.assignment.node) == (Phase.BLOCKED, "")
     assert has_message(record.reason, "placement.restore_awaits_nodes", names="n1", command=offered_command("n2"))
+    assert has_reason(record, ReasonKind.REPLICA_CHOICE_NEEDED)
 
 
 def test_no_data_loss_is_suggested_while_a_ready_node_has_yet_to_report() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import (
     Assignment,
     GroupFailureRecord,
@@ -19,7 +20,7 @@ from hasys.model.placement_records import (
 from hasys.model.timing import PROFILES
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
-from tests.support.placement.decisions import DecisionSummary, decide
+from tests.support.placement.decisions import DecisionSummary, decide, has_reason
 
 NOW = 100.0
 RUNNING = OperationRecord(OperationState.RUNNING, epoch=2)
@@ -120,6 +121,7 @@ def test_node_that_cannot_release_is_named_as_blocker_after_grace_period() -> No
     report = {"in_use": frozenset({"db"}), "message": BUSY}
     assert all(record.phase is not Phase.BLOCKED for record in decide_for(failed_over, **report).groups.values())
     late = decide_for(with_changes(failed_over, phase_since=NOW - 3), **report).groups["db"]
+    assert has_reason(late, ReasonKind.NOT_RELEASED, "n1")
     assert (late.phase, late.reason) == (
         Phase.BLOCKED,
         english(

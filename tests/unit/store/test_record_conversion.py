@@ -21,6 +21,7 @@ from hasys.conversion.records import (
     write_record,
 )
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
 from hasys.placement.decision import Change, RecordWrite
 from hasys.store.leader.decision_writer import build_command
@@ -82,6 +83,14 @@ def test_timestamps_change_only_when_record_changes() -> None:
     assert obj.SerializeToString(deterministic=True) == before
     write_record(GroupRecord(), obj, now)
     assert obj.group.status.assignment.since == now
+
+
+def test_typed_reason_is_void_after_an_older_leader_has_replaced_the_text() -> None:
+    obj, typed = pb.Object(), Reason(ReasonKind.LOST_NODE_UNCONFIRMED, ("n1",))
+    write_record(GroupRecord(reason="n1 is lost", typed_reason=typed), obj, event_time())
+    assert group_record(obj.group.status).typed_reason == typed
+    obj.group.status.reason = "n2 has not released the group"
+    assert group_record(obj.group.status).typed_reason == NO_REASON
 
 
 def test_group_decision_is_one_conditional_transaction() -> None:

@@ -7,6 +7,7 @@ import pytest
 from hasys.api.schema.prose_fields import set_prose
 from hasys.cli.commands.protect import flow
 from hasys.model.coded_messages import concat, msg
+from hasys.model.message_codes import Reason, ReasonKind
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection.protect import wait_for_redundancy
@@ -23,7 +24,7 @@ async def test_group_with_a_linked_unit_waits_for_its_comparison(skipped: list[s
     )
     metadata = {"labels": {"linked-units": "php.service"}}
     cluster.get.return_value = pb.Object(group={"metadata": metadata, "spec": {"local_units": skipped}})
-    assert await wait_for_redundancy(cluster, "shop") == expected
+    assert (await wait_for_redundancy(cluster, "shop"))[0] == expected
 
 
 async def test_comparison_that_arrives_between_two_reads_is_not_missed() -> None:
@@ -38,7 +39,7 @@ async def test_comparison_that_arrives_between_two_reads_is_not_missed() -> None
     cluster.status.side_effect = lambda _: AsyncMock(
         groups=[api.GroupView(redundant=is_first_read(), alone="uses php", only_differences=True)]
     )
-    assert await wait_for_redundancy(cluster, "shop") == "uses php"
+    assert (await wait_for_redundancy(cluster, "shop"))[0] == "uses php"
 
 
 async def test_linked_unit_is_named_if_no_comparison_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,9 +49,9 @@ async def test_linked_unit_is_named_if_no_comparison_arrives(monkeypatch: pytest
     cluster.status.return_value.groups = [api.GroupView(redundant=True)]
     group = cluster.get.return_value.group
     group.status.comparison.differences.add(key="service:cache.service")
-    assert "php.service" in await wait_for_redundancy(cluster, "shop")
+    assert "php.service" in (await wait_for_redundancy(cluster, "shop"))[0]
     group.status.comparison.differences.add(key="service:php.service")
-    assert await wait_for_redundancy(cluster, "shop") == ""
+    assert (await wait_for_redundancy(cluster, "shop"))[0] == ""
 
 
 @pytest.mark.parametrize(("followed", "is_redundant"), [("backend", True), ("", False)])
@@ -69,7 +70,7 @@ async def test_links_to_a_followed_group_need_no_report(
     cluster.get.return_value = shop
     cluster.list.side_effect = lambda kind: AsyncMock(objects=objects[kind])
     cluster.status.return_value.groups = [api.GroupView(redundant=True)]
-    assert (await wait_for_redundancy(cluster, "shop") == "") == is_redundant
+    assert ((await wait_for_redundancy(cluster, "shop"))[0] == "") == is_redundant
 
 
 @pytest.mark.parametrize(
@@ -83,7 +84,8 @@ def test_verdict_does_not_promise_redundancy_that_the_voters_cannot_give(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], detail: str, code: str
 ) -> None:
     reason = msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1")
-    monkeypatch.setattr(flow, "run_with_client", lambda _: concat(reason, detail))
+    kind = ReasonKind.VOTERS_UNREACHABLE if detail else ReasonKind.NEEDED_FOR_MAJORITY
+    monkeypatch.setattr(flow, "run_with_client", lambda _: (concat(reason, detail), Reason(kind)))
     flow.report_redundancy("shop")
     assert has_message(capsys.readouterr().out, code)
 
@@ -108,4 +110,4 @@ async def test_wait_ends_when_only_the_policy_prevents_a_failover(
     cluster = AsyncMock()
     cluster.get.return_value = pb.Object()
     cluster.status.side_effect = [first, api.StatusResponse(groups=[api.GroupView(redundant=True)])]
-    assert await wait_for_redundancy(cluster, "shop") == (reason if is_final else "")
+    assert (await wait_for_redundancy(cluster, "shop"))[0] == (reason if is_final else "")

@@ -19,6 +19,7 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.message_codes import ReasonKind
 from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.modules import templates
 from hasys.modules.definition import Module
@@ -216,8 +217,8 @@ def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
 
 def report_redundancy(group: str) -> None:
     """Wait briefly for a new group to become redundant, and print the result."""
-    reason = run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group))
-    if workflow.is_quorum_only_obstacle(reason):
+    reason, typed = run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group))
+    if typed.kind == ReasonKind.NEEDED_FOR_MAJORITY:
         print_message(
             msg(
                 "protect.manual_failover",

@@ -236,7 +236,8 @@ async def fetch_forecasts(cluster: Client, status: api.StatusResponse) -> dict[S
         diverged = await _describe_divergence(cluster, status, group.name) if group.stopped else {}
         for step in steps:
             if forecast := await _fetch_forecast(cluster, step, is_diverged=bool(diverged)):
-                forecasts[step] = replace(forecast, loss=diverged.get(forecast.target, forecast.loss))
+                loss = diverged.get(forecast.target)
+                forecasts[step] = replace(forecast, loss=loss, is_diverged=True) if loss else forecast
     return forecasts
 
 
