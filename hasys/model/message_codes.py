@@ -52,7 +52,23 @@ class ReasonKind(StrEnum):
     REPLICA_CHOICE_NEEDED = "ReplicaChoiceNeeded"
     """After a restore, an operator must choose a replica. The node is the likely newest one, if hasys can tell."""
 
+    # The same without a leader. The node is the one that observes this (decision 0108).
+    START_PENDING = "StartPending"
+    """This node starts the group by itself after ``GroupView.starts_in``. An operator need not act."""
+    FROZEN = "Frozen"
+    """The group is frozen on this node, and continues if contact returns."""
+    PEER_ALIVE = "PeerAlive"
+    """This node does not hold the group, and its peer is alive, so the group may well be running there."""
+    NOT_HELD = "NotHeld"
+    """This node does not hold the group and will not start it. If the others are off, only an operator can."""
+    WRITES_PAUSED = "WritesPaused"
+    """The group runs on this node, and its writes continue by themselves in a few seconds."""
+    WRITES_BLOCKED = "WritesBlocked"
+    """The group runs on this node, but its writes wait until an operator confirms that the peer is off."""
+
     # Why a group would not survive the loss of its node.
+    STANDBYS_UNREACHABLE = "StandbysUnreachable"
+    """Without a leader: these are all other nodes of the group, and none of them responds."""
     NEEDED_FOR_MAJORITY = "NeededForMajority"
     """The majority needs this node, although every voter is reachable."""
     VOTERS_UNREACHABLE = "VotersUnreachable"

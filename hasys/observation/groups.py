@@ -9,6 +9,7 @@ from typing import Any
 from hasys.api.schema import kinds
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import NodeState, Phase
 from hasys.observation.explanations import explain_fault, explain_gateway_wait, round_seconds
 from hasys.observation.reader import NodeObservation, serving_groups
@@ -64,6 +65,19 @@ class ObservedGroups:
         if fault := explain_fault(node, name, self._guard, is_here=is_permitted) if seconds is None else "":
             view.phase = Phase.DEGRADED.value if view.phase == Phase.RUNNING else view.phase
             _prepend_reason(view, fault)
+        if kind := self._classify(view, is_frozen=bool(plan.get("frozen"))):
+            view.typed_reason.CopyFrom(pb.TypedReason(kind=kind, nodes=[node]))
+
+    def _classify(self, view: api.GroupView, *, is_frozen: bool) -> str:
+        gateway = self._guard.get("gateway") or {}
+        if is_frozen or view.HasField("starts_in"):
+            return ReasonKind.FROZEN if is_frozen else ReasonKind.START_PENDING
+        if view.phase == Phase.BLOCKED:
+            is_peer_alive = self._guard.get("peer_active") and not self._guard.get("peer_fault")
+            return ReasonKind.PEER_ALIVE if is_peer_alive else ReasonKind.NOT_HELD
+        if view.name in gateway.get("awaiting_exclusion", ()):
+            return ReasonKind.WRITES_BLOCKED if gateway.get("excludes_in") is None else ReasonKind.WRITES_PAUSED
+        return ReasonKind.UNMONITORED if view.held_by and not self._guard["agent"]["connected"] else ""
 
     def _has_balancer(self, farm: str) -> bool:
         return any(obj.virtual_ip.spec.way_in == pb.Balancer for obj in self._machine.members_of(farm).values())
@@ -107,6 +121,9 @@ class ObservedGroups:
             else msg("observation.standby_unchecked", "no Standby can be checked without a majority")
         )
         set_prose(view, reason=reason, alone=alone)
+        view.ClearField("typed_reason")
+        if lost == others:
+            view.typed_alone.CopyFrom(pb.TypedReason(kind=ReasonKind.STANDBYS_UNREACHABLE, nodes=lost))
 
     def _build_view(self, group: pb.Group, epoch: int, lost: Collection[str]) -> api.GroupView:
         """Describe the group as if this node's reports had been committed, and the group were assigned to it."""

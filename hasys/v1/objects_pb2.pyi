@@ -1395,7 +1395,8 @@ class TypedReason(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """LostNodeUnconfirmed | TakeoverPossible | LastNodeModeEnding | NotReleased | HolderDiskFailed | AwaitsAgent |
-    Unmonitored | ReplicaChoiceNeeded | NeededForMajority | VotersUnreachable. More values may be added.
+    Unmonitored | ReplicaChoiceNeeded | NeededForMajority | VotersUnreachable | StartPending | Frozen | PeerAlive |
+    NotHeld | WritesPaused | WritesBlocked | StandbysUnreachable. More values may be added.
     Empty if the cause has no kind.
     """
     @_builtins.property

@@ -11,11 +11,11 @@ import pytest
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster.batched_report_sender import (
     DEBOUNCE_SECONDS,
-    MAX_EVENTS,
     MIN_RETRY_SECONDS,
     RATE_LIMIT_EVENTS,
     Reporter,
 )
+from hasys.reconciler.cluster.event_outbox import KEPT_FIRST_EVENTS, MAX_EVENTS
 from hasys.reconciler.cluster.store_client import AgentReport
 from hasys.v1 import objects_pb2 as pb
 from tests.support.reconciler.fakes import NODE, VIP_REF, FakeStoreClient
@@ -111,7 +111,7 @@ async def test_event_queue_is_bounded_while_store_is_unreachable() -> None:
         for n in range(MAX_EVENTS + 10):
             reporter.record_event("ResourceRestarted", VIP_REF, n, "gone")
     epochs = [e.epoch for r in store.reports for e in r.events]
-    assert epochs == list(range(10, MAX_EVENTS + 10))
+    assert epochs == [*range(KEPT_FIRST_EVENTS), *range(KEPT_FIRST_EVENTS + 10, MAX_EVENTS + 10)]
 
 
 async def test_repeated_drift_repairs_are_rate_limited() -> None:
