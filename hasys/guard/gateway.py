@@ -156,6 +156,11 @@ class Gateway:
         cause = self._write_error or self._deps.link.problem or self._protocol_problem(self._loop.now())
         return msg("gateway.no_failover", "no automatic failover: {cause}", cause=cause) if cause else ""
 
+    def is_cut_off(self, now: float) -> bool:
+        """Return whether both the peer and the router have fallen silent. Before any contact, no echo counts."""
+        lease = self.rights.lease
+        return lease.shares_router and not (lease.has_echoes(now) or lease.is_peer_heard(now))
+
     def _protocol_problem(self, now: float) -> str:
         lease, peer, router = self.rights.lease, self.rights.peer_name, self._deps.router_address
         if now - lease.wrong_key_at < PROBLEM_DELAY_TTLS * lease.ttl:

@@ -238,6 +238,7 @@ class RequestHandler:
         valid, remaining, epoch = parts.holder.lease_status(now)
         health = guard.health()
         is_cut_off = has_unhealthy_interface(guard.persistent_state.candidate_addresses, health.networks)
+        is_cut_off |= guard.gateway is not None and guard.gateway.is_cut_off(now)
         can_start = health.armed and guard.agent_connected and not is_cut_off
         return {
             "instance": self._instance,

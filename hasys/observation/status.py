@@ -57,9 +57,9 @@ def _update_node(
     set_prose(node, networks={fault["interface"]: fault["text"] for fault in faults})
     if node.message_code != Code.NO_LEADER:
         return
-    if faults:
-        node.message_code = Code.CUT_OFF
-        set_prose(node, message=join_texts("; ", (fault["text"] for fault in faults)))
+    if guard.get("cut_off"):
+        node.message_code, texts = Code.CUT_OFF, join_texts("; ", (fault["text"] for fault in faults))
+        set_prose(node, message=texts or msg("observation.no_router", "the router does not respond"))
     elif (cluster.policy or cluster.absent_voter) and node.guard.armed and not node.agent_down:
         node.state, node.message_code = NodeState.READY.value, ""  # One of two nodes needs no leader to serve.
         set_prose(node, message="")

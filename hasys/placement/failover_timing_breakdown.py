@@ -31,8 +31,12 @@ def fault_duration(group: Group, view: ClusterView) -> float:
     return max((view.now - (view.leader_since if start is None else start) for start in since), default=0.0)
 
 
-def explain_takeover_allowed(assignment: Assignment, previous: Node | None, group: str) -> str:
+def explain_takeover_allowed(
+    assignment: Assignment, previous: Node | None, group: str, *, is_held: bool = False
+) -> str:
     """Return why the assigned node may take the group now."""
+    if assignment.carried or is_held:
+        return msg("placement.handover_carried", "the group is already running there")
     if assignment.previous_node in ("", assignment.node) or previous is None:
         return msg("placement.handover_no_holder", "no other node held the group")
     if previous.record.fence_confirmed:

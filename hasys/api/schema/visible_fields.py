@@ -50,7 +50,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "Metadata": Fields("name group uid generation resource_version labels created owner deleting"),
     "Key": Fields("kind group name"),
     "Event": Fields("metadata type reason message actor node regarding epoch time duration cause age clock before "
-                    "internal"),
+                    "internal id"),
     "Operation": Fields("metadata spec status"),
     "OperationSpec": Fields(  # The only visible operation that has a command is a drill.
         "type group node step reason role force actor command timeout accept_loss accept_mixture at until lasts "
@@ -97,13 +97,14 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
                              by_group="gone_groups"),
     "ClusterView": Fields(
         "name leader term quorum voters profile failover_bound time policy commits role silent home rival heir behind "
-        "member detection detection_time arbiter unfinished_commands absent_voter data_times",
+        "member detection detection_time arbiter unfinished_commands absent_voter data_times observed "
+        "uncommitted_event",
         shared_text="policy_change last_node", by_group="older_data_times rival_older_data_times",
     ),
     "CommitView": Fields("count median p90 p99 longest"),
     "NodeView": Fields(
         "name role state lease version guard cut figures certificate_ends addresses lost site message_code "
-        "network_faults disk_failed agent_down",
+        "network_faults disk_failed agent_down lost_since",
         shared_text="message maintenance networks",
     ),
     "LeaseView": Fields("valid epoch remaining"),
@@ -126,7 +127,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "VolumeFigures": Fields("role disk size peers blocked"),
     "VolumePeerFigures": Fields("name state connected in_sync out_of_sync rate seconds_left stalled_seconds"),
     # Other responses
-    "ListResponse": Fields("objects resource_version missed_events"),
+    "ListResponse": Fields("objects resource_version missed_events member"),
     "WatchResponse": Fields("changes resource_version missed_events"),
     "Change": Fields("type object"),
     "ApplyResponse": Fields("results resource_version"),

@@ -375,7 +375,7 @@ def _truncate_to_request_limit(response: Any, request: Any) -> Any:
         events = [obj for obj in response.objects if obj.HasField("event")]
         others = [obj for obj in response.objects if not obj.HasField("event")]
         events = events[:limit] if request.events.after else events[-limit:]
-        limited = api.ListResponse(objects=[*others[:limit], *events])
+        limited = api.ListResponse(objects=[*others[:limit], *events], member=response.member)
         limited.resource_version, limited.missed_events = response.resource_version, response.missed_events
         return limited
     return response

@@ -110,11 +110,12 @@ class ResourcesService:
         if request.kind and request.kind not in KINDS:
             raise _unknown_kind(request.kind)
         version = self._machine.revision
+        observer = self.find_observer() if request.consistency == api_pb2.Observed else None
+        member = observer.node if observer else ""
         if request.labels:  # events have no labels
             candidates = self._machine.list(request.kind, request.group)
             objects = [obj for obj in candidates if has_labels(obj, request.labels)][: request.limit or None]
-            return api_pb2.ListResponse(objects=objects, resource_version=version)
-        observer = self.find_observer() if request.consistency == api_pb2.Observed else None
+            return api_pb2.ListResponse(objects=objects, resource_version=version, member=member)
         if not request.HasField("events") and observer is None:
             objects = self._machine.list(request.kind, request.group, request.limit)
             return api_pb2.ListResponse(objects=objects, resource_version=version)
@@ -129,10 +130,7 @@ class ResourcesService:
             events += (obj for obj in uncommitted if request.group in ("", group_of(obj)))
         events = await select_events(events, matches, request.limit, oldest=bool(request.events.after))
         return api_pb2.ListResponse(
-            objects=[*others, *events],
-            resource_version=version,
-            missed_events=missed_count,
-            member=observer.node if observer else "",
+            objects=[*others, *events], resource_version=version, missed_events=missed_count, member=member
         )
 
     async def watch(self, request: api_pb2.WatchRequest, call: CallContext) -> AsyncIterator[api_pb2.WatchResponse]:

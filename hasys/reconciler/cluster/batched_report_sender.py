@@ -89,7 +89,7 @@ class Reporter(ChangeSender):
         self._last_reported: dict[Ref, ReportedStatus] = {}
         self._pending: dict[Ref, ReportedStatus] = {}
         self._pending_replicas: dict[Ref, pb.CopyStatus] = {}
-        self.outbox = EventOutbox(outbox_file)
+        self.outbox, self._flush_lock = EventOutbox(outbox_file), anyio.Lock()
         self.unsent_backups: dict[str, pb.GroupBackupStatus] = {}
         """The status of each group's backups while the store cannot accept it. The schedule repeats the report."""
         self._recent_repairs: dict[tuple[str, Ref], deque[float]] = {}
@@ -185,6 +185,10 @@ class Reporter(ChangeSender):
 
     async def flush(self) -> None:
         """Send everything that is queued, retrying until it is accepted or permanently refused."""
+        async with self._flush_lock:
+            await self._flush()
+
+    async def _flush(self) -> None:
         delay, is_delayed = MIN_RETRY_SECONDS, False
         while self._pending or self.outbox or self._pending_replicas:
             batch = dict(list(self._pending.items())[:MAX_BATCH_SIZE])

@@ -77,26 +77,22 @@ class LoneHistory(ChangeSender):
     def _may_hold_alone(self, group: str) -> bool:
         return self._is_pair() or self._guard.override_of(group) is not None
 
-    async def describe_takeover(self, report: OverrideReport) -> pb.Event | None:
+    async def describe_takeover(self, report: OverrideReport, event_id: str) -> pb.Event | None:
         """Return the event with which a takeover begins, or None if the report is about something else."""
         override = self._guard.override_of(report.group)
         if not report.begun or override is None or override.epoch != report.epoch or not override.by_policy:
             return None
         ref, stored = Ref("Group", "", report.group), self._cache.groups.get(report.group, pb.Group()).status.assignment
-        earlier = (event for event in self._list_starts(report.group) if event.epoch < report.epoch)
+        # After a reboot, the takeover is repeated at the same epoch, because the cache still names the peer.
+        earlier = (
+            event.reason in _START_REASONS and event.regarding.name == report.group and event.id != event_id
+            for event in self._reporter.outbox.list_events()
+        )
         previous = stored.node or stored.last_node
         if previous in ("", self._node) or any(earlier):
             return build_event("RestartOnNode", ref, self._node, report.epoch, report.cause)
         silence = (await self._guard.fetch_status()).get("silence", 0.0)
         return build_event("FailoverStarted", ref, self._node, report.epoch, report.cause, silence, previous=previous)
-
-    def ends_takeover(self, report: OverrideReport) -> bool:
-        """Return whether the report is about the end of a takeover that no leader knows of yet."""
-        return not report.begun and any(event.epoch == report.epoch for event in self._list_starts(report.group))
-
-    def _list_starts(self, group: str) -> list[pb.Event]:
-        events = self._reporter.outbox.list_events()
-        return [event for event in events if event.reason in _START_REASONS and event.regarding.name == group]
 
     # ------------------------------------------------------------------ The peer
     async def run(self) -> None:

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
+import anyio
 from anyio import to_thread
 from google.protobuf.timestamp_pb2 import Timestamp
 
@@ -25,6 +26,8 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
+DELIVERY_SECONDS = 3.0
+"""The time after which a delivery is repeated. An event keeps its ID, so it is recorded only once."""
 _GROUP_REASONS = ("SplitBrain", "GroupInterrupted", "GroupRestored")
 """The reasons of the guard's reports that concern a single group."""
 
@@ -59,7 +62,11 @@ class GuardReporter(ChangeSender):
         if reports or notes:
             events = [event for report in reports for event in await self._describe_override(report)]
             events += [note_to_event(note, self._node) for note in notes]
-            await self._report(AgentReport(events=tuple(events)))
+            with anyio.move_on_after(DELIVERY_SECONDS) as scope:
+                await self._report(AgentReport(events=tuple(events)))
+            if scope.cancelled_caught:  # With a full disk and no leader, later reports must still become visible.
+                self.schedule_send()
+                return
         if notes:
             await self._guard.ack_notes(notes[-1].serial)
         await self._guard.ack_override_reports(reports[-1].serial if reports else 0)
@@ -67,12 +74,13 @@ class GuardReporter(ChangeSender):
     async def _describe_override(self, report: OverrideReport) -> list[pb.Event]:
         """Return the events of a report. To people, an override by the two-node policy is a failover."""
         history, event = self._history, self._build_quorum_override_event(await self._record_split_brain(report))
-        start = await history.describe_takeover(report) if history is not None else None
-        if start is not None or report.adopted or (history is not None and history.ends_takeover(report)):
+        start_id = f"{event.id}-start"
+        start = await history.describe_takeover(report, start_id) if history is not None else None
+        if start is not None or report.adopted:
             event.type, event.internal = event_catalog.Severity.NORMAL.value, True
         if start is None:
             return [event]
-        start.id = f"{event.id}-start"
+        start.id = start_id
         start.time.CopyFrom(event.time)
         return [start, event]
 

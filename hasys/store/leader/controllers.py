@@ -278,7 +278,8 @@ class Controllers:
         for name, node, epoch, granted_at in self._leases.take_new_grants():
             group = view.groups.get(name)
             if group is not None and group.assignment.epoch == epoch and group.assignment.node == node:
-                cause = explain_takeover_allowed(group.assignment, view.nodes.get(group.assignment.previous_node), name)
+                previous, is_held = view.nodes.get(group.assignment.previous_node), node in group.seen.override_epochs
+                cause = explain_takeover_allowed(group.assignment, previous, name, is_held=is_held)
                 message = event_catalog.format_message("GroupGranted", group=name, node=node, cause=cause)
                 records.append((Event("GroupGranted", message, name, node, epoch, cause=cause), now - granted_at))
         return build_events_command(records, self._config.name) if records else None

@@ -70,9 +70,8 @@ def describe_group(
     for ref, obj in machine.members_of(group.metadata.name).items():
         if ref.kind in RESOURCE_KINDS:
             result.resources.append(_resource_status(obj, status.assignment))
-            if (resource := unwrap_resource(obj)) and (
-                warning := explain_missing_fencing(resource, group, machine.get)
-            ):
+            resource = unwrap_resource(obj) if view is not None else None  # An observation lacks the other nodes.
+            if resource and (warning := explain_missing_fencing(resource, group, machine.get)):
                 _append_message(result.resources[-1], warning)
             active = status.assignment.node
             if obj.HasField("virtual_ip") and (not active or applies_to_node(obj.virtual_ip.spec, active)):

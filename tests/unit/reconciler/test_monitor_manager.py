@@ -189,7 +189,7 @@ async def test_monitor_does_not_restart_resource_that_is_already_starting(tmp_pa
         await anyio.sleep(1)
         harness.agent.permit("web", 4)
         await anyio.sleep(5)
-        status = harness.agent.cache.resources("web")["app"].status
+        status = harness.agent.reporter.get_last_status(Ref("Application", "web", "app"))
         status.CopyFrom(pb.ResourceStatus(node=NODE, epoch=4, state="Starting"))
         await harness.reconcile(serving_epoch=4, seconds=300)
         assert harness.restarts == []

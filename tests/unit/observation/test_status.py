@@ -1,0 +1,98 @@
+"""Test what the status says of a node and its groups while there is no leader."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import pytest
+
+from hasys.observation.reader import NodeObservation
+from hasys.observation.status import add_observation
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+
+HELD = {"groups": [{"group": "web", "permitted": True, "planned": [2, 1]}]}
+TAKEOVER = {**HELD, "oaths": [{"group": "web", "epoch": 2, "byPolicy": True}]}
+GATEWAY = {"standby": ["web"], "sole_owner": [], "armed": [], "peer_heard": False}
+WAITING = {**GATEWAY, "awaiting_exclusion": ["web"]}
+
+
+def event(reason: str, kind: str, name: str, at: int, duration: int = 0) -> pb.Event:
+    fields: Any = {
+        "regarding": {"kind": kind, "name": name},
+        "time": {"seconds": at},
+        "duration": {"seconds": duration},
+    }
+    return pb.Event(reason=reason, node="n1", epoch=2, **fields)
+
+
+def observe(guard: dict[str, Any], phase: str = "", *, is_failed: bool = False) -> api.StatusResponse:
+    """Return the status on n1, whose store has no groups, as after a boot. The lost n2 was the Active."""
+    member = {"group": "web", "name": "app"}
+    assigned = {"phase": phase, "assignment": {"node": "n2", "epoch": 1}}
+    agent = store_pb2.Observation(figures={"seen": 5})
+    agent.objects.add(
+        group={"metadata": {"name": "web"}, "spec": {"nodes": [{"name": "n1"}, {"name": "n2"}]}, "status": assigned}
+    )
+    agent.objects.add(application={"metadata": member, "status": {"node": "n1", "state": phase}})
+    result = {"n1": {"state": "Failed", "epoch": 2}}
+    agent.objects.add(monitor={"metadata": {**member, "name": "check"}, "status": {"nodes": result}})
+    agent.events.append(event("NodeLost", "Node", "n2", 102, 2))
+    agent.events.extend([event("FailoverStarted", "Group", "web", 106, 6), event("GroupRunning", "Group", "web", 107)])
+    defaults = {"groups": [], "tokens": {}, "armed": True, "watchdog": "none", "networks": []}
+    guard = {**defaults, "agent": {"connected": True}, **guard}
+    serving = {"web": time.monotonic()} if phase == "Running" else {}
+    status = api.StatusResponse(cluster={"policy": "gateway"})
+    status.nodes.add(name="n1", state="NotReady", message="there is no leader", message_code="NoLeader")
+    status.nodes.add(name="n2", state="Lost")
+    add_observation(status, NodeObservation("n1", guard, agent, serving, frozenset(["web"] * is_failed)))
+    return status
+
+
+def test_survivor_shows_the_failover_its_monitors_and_its_figures() -> None:
+    status = observe(TAKEOVER, "Running")
+    (group,), (survivor, peer) = status.groups, status.nodes
+    assert (group.phase, group.active, group.held_by, group.reason, group.redundant) == (
+        "Running",
+        "n1",
+        "n1",
+        "",
+        False,
+    )
+    assert (dict(group.nodes), group.typed_alone.nodes) == ({"n1": "Active", "n2": "Lost"}, ["n2"])
+    assert [(row.node, row.state) for row in (*group.resources, *group.monitors)] == [
+        ("n1", "Running"),
+        ("n1", "Failed"),
+    ]
+    assert (group.failover.time.seconds, group.failover.took.seconds, peer.lost_since.seconds) == (100, 7, 100)
+    assert (survivor.state, survivor.message, survivor.figures.seen, status.cluster.quorum) == ("Ready", "", 5, False)
+
+
+@pytest.mark.parametrize(
+    ("guard", "local_phase", "phase", "kind"),
+    [
+        ({"starts_in": {"web": 3.0}, "gateway": GATEWAY}, "", "FailingOver", "StartPending"),
+        ({"starts_in": {"web": 0.0}, "tokens": {"web": 1}}, "", "Starting", "StartPending"),
+        ({"gateway": GATEWAY}, "", "Blocked", "NotHeld"),
+        ({"gateway": {**GATEWAY, "peer_heard": True}, "peer_active": True}, "", "Blocked", "PeerAlive"),
+        ({"groups": [{"group": "web", "permitted": False, "frozen": True}]}, "", "Blocked", "Frozen"),
+        (TAKEOVER, "Starting", "Starting", ""),
+        (HELD, "Stopped", "Stopped", ""),
+        (HELD, "Failed", "Failed", ""),
+        ({**HELD, "oaths": [{"group": "web", "epoch": 2}]}, "Running", "Degraded", ""),
+        ({**HELD, "agent": {"connected": False}}, "Running", "Degraded", "Unmonitored"),
+        ({**HELD, "gateway": {**WAITING, "excludes_in": 2.0}}, "Running", "Degraded", "WritesPaused"),
+        ({**HELD, "gateway": WAITING}, "Running", "Degraded", "WritesBlocked"),
+    ],
+)
+def test_each_state_has_its_phase_and_advises_only_what_is_needed(guard, local_phase, phase, kind) -> None:
+    (group,) = observe(guard, local_phase, is_failed=local_phase == "Failed").groups
+    assert (group.phase, group.typed_reason.kind) == (phase, kind)
+    assert ("hasys recover" in group.reason, "--force" in group.reason) == (kind == "NotHeld", kind == "WritesBlocked")
+
+
+def test_node_that_is_cut_off_is_not_ready() -> None:
+    node = observe({"cut_off": True, "networks": [{"interface": "eth0", "fault": "LINK", "text": "down"}]}).nodes[0]
+    assert (node.state, node.message_code, node.message) == ("NotReady", "CutOff", "down")
