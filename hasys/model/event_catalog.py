@@ -51,6 +51,9 @@ class EventReason:
         return bool(self.measures)
 
 
+PEER_REASONS = ("NodeLost", "NodeStopped", "NodeReady")
+"""The reasons of the events that one of two nodes records about the other while there is no leader."""
+
 N, W, C = Severity.NORMAL, Severity.WARNING, Severity.CRITICAL
 
 _REASONS = (

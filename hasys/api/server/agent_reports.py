@@ -24,6 +24,7 @@ from hasys.api.server import proof_updates
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
 from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import msg
+from hasys.model.event_catalog import PEER_REASONS
 from hasys.model.log_format import escape_to_one_line
 from hasys.store.limits import MAX_OBJECT_BYTES, MAX_REPORTED_EVENT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
@@ -139,7 +140,7 @@ def plan_report_mutations(
     received = event_time()
     for event in _list_new_events(request, machine):
         mutation = store_pb2.Mutation(record=event)
-        is_about_peer = event.reason in ("NodeLost", "NodeReady") and event.regarding.kind == "Node"
+        is_about_peer = event.reason in PEER_REASONS and event.regarding.kind == "Node"
         mutation.record.node = event.regarding.name if is_about_peer else request.node  # The actor names the reporter.
         if caller.role == NODE or not event.actor:
             mutation.record.actor = caller.actor

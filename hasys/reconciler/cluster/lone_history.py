@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.guard.client import OverrideReport
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.model.event_catalog import PEER_REASONS
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import NodeState
 from hasys.reconciler.cluster.batched_report_sender import Reporter, build_event
@@ -55,6 +56,8 @@ class LoneHistory(ChangeSender):
         self._failed: set[str] = {group for group, state in states.items() if state is GroupState.FAILED}
         """The groups whose failure this node may have recorded. A leader that has not seen it would never end it."""
         self._lost: set[str] = set()
+        self._awaited: set[str] = set()
+        """The lost nodes that the store still calls ready, so that no leader would record their return."""
         self._poll_seconds = MIN_POLL_SECONDS
 
     # ------------------------------------------------------------------ Groups
@@ -97,8 +100,9 @@ class LoneHistory(ChangeSender):
     # ------------------------------------------------------------------ The peer
     async def run(self) -> None:
         await self._reporter.outbox.load()
-        last = {e.node: e.reason for e in self._reporter.outbox.list_events() if e.reason in ("NodeLost", "NodeReady")}
-        self._lost = {node for node, reason in last.items() if reason == "NodeLost"}
+        last = {e.node: e.reason for e in self._reporter.outbox.list_events() if e.reason in PEER_REASONS}
+        self._lost = {node for node, reason in last.items() if reason != "NodeReady"}
+        self._awaited = {node for node, reason in last.items() if reason == "NodeLost"}
         self.schedule_send()
         await super().run()
 
@@ -115,15 +119,19 @@ class LoneHistory(ChangeSender):
             self._poll_seconds = min(1.2 * self._poll_seconds, MAX_POLL_SECONDS)
             self.schedule_send()
 
+    def _recorded(self, name: str) -> pb.NodeStatus:
+        return self._cache.nodes.get(name, pb.Node()).status
+
     def _is_recorded_as_ready(self, name: str) -> bool:
-        status = self._cache.nodes.get(name, pb.Node()).status
+        status = self._recorded(name)
         return status.state in (NodeState.READY, NodeState.DRAINED) and not status.shutdown_boot_id
 
     async def _record_losses(self) -> bool:
         """Record the loss of a peer that the last leader had seen alive, and return whether none is left to lose."""
         if not self._is_pair():
             return self._cache.synced
-        peers = {name for name in self._cache.nodes if name != self._node and self._is_recorded_as_ready(name)}
+        others = self._cache.nodes.keys() - {self._node}
+        peers = {name for name in others if self._recorded(name).state not in ("", NodeState.LOST)}
         if peers <= self._lost:
             return self._cache.synced
         guard = await self._guard.fetch_status()
@@ -132,21 +140,31 @@ class LoneHistory(ChangeSender):
         status = await self._fetch_status()
         for node in status.nodes if status.cluster.member == self._node and not self._guard.has_leader else ():
             if node.name in peers - self._lost and node.state == NodeState.LOST:
-                self._lost.add(node.name)
-                cause = msg("node_status.unreachable_from", "unreachable from {node}", node=self._node)
-                self._reporter.record_event("NodeLost", Ref("Node", "", node.name), 0, cause, guard["silence"])
+                self._record_loss(node.name, guard["silence"])
         return peers <= self._lost
+
+    def _record_loss(self, name: str, silence: float) -> None:
+        self._lost.add(name)
+        self._awaited.update(filter(self._is_recorded_as_ready, [name]))
+        if self._recorded(name).shutdown_boot_id:
+            self._reporter.record_event("NodeStopped", Ref("Node", "", name), 0, "")
+        else:
+            cause = msg("node_status.unreachable_from", "unreachable from {node}", node=self._node)
+            self._reporter.record_event("NodeLost", Ref("Node", "", name), 0, cause, silence)
 
     async def _record_returns(self) -> bool:
         """Record the return of a peer whose loss the leader has not seen, and return whether none is awaited."""
-        if not self._lost:
+        self._lost.clear()
+        if not self._awaited:
             return True
         if any(event.reason == "NodeLost" for event in self._reporter.outbox.list_events()) or self._cache.stale:
             return False  # The leader's own event about the return could precede that about the loss.
         status = await self._fetch_status()
         for node in status.nodes if status.cluster.quorum else ():
-            if node.name in self._lost and node.state in (NodeState.READY, NodeState.DRAINED):
-                self._lost.remove(node.name)
+            if node.name in self._awaited and node.state in (NodeState.READY, NodeState.DRAINED):
+                self._awaited.remove(node.name)
                 self._reporter.record_event("NodeReady", Ref("Node", "", node.name), 0, "")
-        self._lost = set(filter(self._is_recorded_as_ready, self._lost))  # The leader tells the rest of the others.
-        return not self._lost
+        self._awaited = set(
+            filter(self._is_recorded_as_ready, self._awaited)
+        )  # The leader tells the rest of the others.
+        return not self._awaited

@@ -88,15 +88,23 @@ async def test_loss_of_the_peer_is_recorded_once_and_ended_once(leader_knows: bo
     assert node.list_events() == ([] if leader_knows else [("NodeReady", "n2")])
 
 
-@pytest.mark.parametrize("case", ["witness", "unplugged", "peer is heard", "store restarts", "peer was shut down"])
+@pytest.mark.parametrize("case", ["witness", "unplugged", "peer is heard", "store restarts"])
 async def test_no_loss_is_recorded_in_doubt(case: str) -> None:
     node = Survivor(is_pair=case != "witness")
     node.is_cut_off, node.silence = case == "unplugged", 0.5 if case == "peer is heard" else 6.0
     node.peer_state = "NotReady" if case == "store restarts" else "Lost"
-    node.cache.nodes["n2"].status.shutdown_boot_id = "boot" if case == "peer was shut down" else ""
     async with node.running():
         pass
     assert node.list_events() == []
+
+
+async def test_orderly_shutdown_of_the_peer_is_no_loss() -> None:
+    node = Survivor()
+    node.cache.nodes["n2"].status.shutdown_boot_id = "boot"
+    async with node.running():
+        node.has_leader, node.peer_state = True, "Ready"
+        node.history.schedule_send()
+    assert node.list_events() == [("NodeStopped", "n2")]
 
 
 async def test_takeover_is_a_failover_and_its_repetition_after_a_reboot_is_a_restart() -> None:
