@@ -304,9 +304,12 @@ def is_ready(status: Status) -> bool:
 def runs(status: Status, group: str, active: str | None = None) -> bool:
     """Return whether a group and all its resources run (on ``active``, if given). Raises :class:`KeyError`.
 
+    Only a status with a quorum counts, because callers go on to change the cluster or to inject the next fault.
     A virtual IP that is restricted to other nodes is Stopped and has no node. It is ignored.
     """
     view = group_of(status, group)
+    if not status["cluster"]["quorum"]:
+        return False
     node = view.get("active")
     is_on_expected_node = bool(node) and active in (None, node)
     return view["phase"] == "Running" and is_on_expected_node and all(

@@ -145,4 +145,5 @@ def _is_application(pid: int) -> bool:
 def _is_database_in_sync(status: Status) -> bool:
     group = group_of(status, "db")
     database = next(entry for entry in group["resources"] if entry["kind"] == "PostgreSQL")["database"]
-    return group["phase"] == "Running" and any(replica["canTakeOver"] for replica in database["replicas"])
+    is_running = status["cluster"]["quorum"] and group["phase"] == "Running"
+    return is_running and any(replica["canTakeOver"] for replica in database["replicas"])
