@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from typing import Any
 
 import pytest
 
@@ -211,7 +212,12 @@ def test_override_requires_confirmation_and_must_run_on_target_node(scenario: Sc
 def test_local_status_shows_group_held_by_override(scenario: Scenario) -> None:
     scenario.lose_majority()
     scenario.override_and_wait()
-    group = group_of(json.loads(scenario.on_survivor("status", "-o", "json").stdout), GROUP)
+
+    def read_group() -> dict[str, Any]:
+        return group_of(json.loads(scenario.on_survivor("status", "-o", "json").stdout), GROUP)
+
+    until(lambda: read_group()["phase"] != "Starting", 20, "the program to count as started")
+    group = read_group()
     assert (group["active"], group["epoch"], group["phase"]) == (scenario.survivor, scenario.epoch + 1, "Degraded")
     assert has_message(
         group["reason"], "local_override.running", node=scenario.survivor, cause=english("local_override.by_operator")

@@ -92,7 +92,7 @@ def test_survivor_operates_its_groups_without_a_confirmation() -> None:
         pair.check("n1", "restart", "shop")
         pair.check("n1", "stop", "shop")
         reboot(pair, "n1")
-        pair.wait(lambda: phases(pair, "n1") == {"shop": "Stopped", "db": "Degraded"}, "only the database to start")
+        pair.wait(lambda: phases(pair, "n1") == {"shop": "Stopped", "db": "Running"}, "only the database to start")
         assert "Primary" in pair.check("n1", "postgresql", "status")
         pair.check("n1", "postgresql", "restart", "db", "--force", "--yes")
         pair.check("n1", "backup", str(pair.home("n1") / "backup"))

@@ -17,7 +17,7 @@ from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, VIP, lab_or_skip, pause
 from tests.support.lab.two_nodes import LEASE_EXPIRY_SECONDS, SOLO_START_SECONDS, TwoNodeEnv
-from tests.support.messages import english, has_message
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, proves("A26")]
 
@@ -44,7 +44,7 @@ def test_both_serve_while_link_is_cut_and_loser_stops_and_is_quarantined_on_heal
     pair.wait_holder(["n1", "n2"], SOLO_START_SECONDS)
     assert time.monotonic() - fault_time > 5.0, "ten TTLs are waited for a sign of the peer"
     until(lambda: pair.server_pids("n2"), 10, "the program to run on n2 too")
-    assert has_message(pair.group_status_on("n2")["reason"], "local_override.by_policy", policy="alone-allowed")
+    pair.wait_running_alone("n2")
     pair.lab.heal()
     pair.wait_holder(["n1"], 5)
     until(lambda: not pair.server_pids("n2"), 5, "the loser's program to be gone")
@@ -54,6 +54,7 @@ def test_both_serve_while_link_is_cut_and_loser_stops_and_is_quarantined_on_heal
     until(lambda: quarantine.exists() and [*quarantine.glob("web-*.yaml")], 10, "the loser's history to be kept aside")
     record = yaml.safe_load(next(quarantine.glob("web-*.yaml")).read_text())
     assert (record["group"], record["node"]) == ("web", "n2")
+    assert has_message(record["cause"], "guard_takeover.by_policy", policy="alone-allowed")
     assert has_message(record["cause"], "guard_takeover.peer_unreachable")
     assert "revoked" in record["end"]
     assert {obj["kind"] for obj in record["objects"]} == {"Group", "VirtualIP", "Application"}
@@ -64,7 +65,7 @@ def test_both_serve_while_link_is_cut_and_loser_stops_and_is_quarantined_on_heal
 @pytest.mark.long
 def test_lost_active_is_taken_over_and_returns_as_standby(pair: TwoNodeEnv) -> None:
     began = time.monotonic()
-    pair.assert_failover_and_return_as_standby(english("local_override.by_policy", policy="alone-allowed"))
+    pair.assert_failover_and_return_as_standby("alone-allowed")
     pair.watch.assert_never_two(began)
 
 

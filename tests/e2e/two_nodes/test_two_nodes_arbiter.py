@@ -19,7 +19,6 @@ from tests.proofs import proves
 from tests.support.lab.arbiter_disk import ArbiterDisk, shared_disk
 from tests.support.lab.environment import GROUP, VIP, lab_or_skip, pause
 from tests.support.lab.two_nodes import LEASE_EXPIRY_SECONDS, SOLO_START_SECONDS, TwoNodeEnv
-from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, proves("S1a", "A26")]
 
@@ -64,7 +63,7 @@ def test_cut_link_causes_no_failover_because_lock_holder_continues(pair: TwoNode
 
 @proves("arbiter-2")
 def test_lost_active_is_taken_over_and_returns_as_standby(pair: TwoNodeEnv) -> None:
-    pair.assert_failover_and_return_as_standby(english("local_override.by_policy", policy="arbiter"))
+    pair.assert_failover_and_return_as_standby("arbiter")
 
 
 @proves("arbiter-3")

@@ -26,7 +26,7 @@ from tests.support.lab.farm_service import SERVER_SCRIPT, wait_served_by
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.router import GATEWAY_OPTIONS, LAND_FILTER, ROUTER, Router, set_sysctl
 from tests.support.lab.two_nodes import LEASE_EXPIRY_SECONDS, SOLO_START_SECONDS, TwoNodeEnv
-from tests.support.messages import english, has_message
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, proves("S1a", "A26")]
 
@@ -133,7 +133,7 @@ def pair(shared_pair: GatewayPair) -> Iterator[TwoNodeEnv]:
 def test_lost_active_is_taken_over_and_returns_as_standby(pair: GatewayPair) -> None:
     assert pair.predicted_successor() == "n2"
     assert pair.cluster.group(GROUP)["failoverBound"]
-    pair.assert_failover_and_return_as_standby(english("local_override.by_policy", policy="gateway"))
+    pair.assert_failover_and_return_as_standby("gateway")
 
 
 @proves("gateway-2")

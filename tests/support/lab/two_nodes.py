@@ -12,6 +12,7 @@ from hasys.lab.instruments import Probe, Watch
 from hasys.lab.shell import until
 from tests.support.lab.environment import GROUP, PORT, VIP, WEB_SERVER, pause
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import has_message
 
 MANIFEST = group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER)
 LEASE_EXPIRY_SECONDS = 1.5
@@ -75,22 +76,35 @@ class TwoNodeEnv:
         """Return the group as ``hasys status`` shows it on a node without a majority."""
         return group_of(json.loads(self.cluster.on_node(name, "status", "-o", "json").stdout), GROUP)
 
-    def assert_failover_and_return_as_standby(self, reason: str) -> None:
-        """Power off the Active, and assert that n2 takes over and that n1 returns as Standby.
+    def wait_running_alone(self, name: str) -> None:
+        """Wait until a node without a majority says that it runs the group, which is not redundant."""
 
-        ``reason`` is the text that the status on n2 must contain after the takeover.
-        """
+        def is_shown() -> bool:
+            group = self.group_status_on(name)
+            return (group["phase"], group["active"], group["redundant"]) == ("Running", name, False)
+
+        until(is_shown, 30, f"the status on {name} to show the group as running there")
+
+    def count_failovers(self, policy: str) -> int:
+        """Return the number of failovers that the events attribute to a two-node policy."""
+        events = json.loads(self.cluster.hasys("events", "--reason", "FailoverStarted", "-o", "json"))
+        return sum(has_message(event["message"], "guard_takeover.by_policy", policy=policy) for event in events)
+
+    def assert_failover_and_return_as_standby(self, policy: str) -> None:
+        """Power off the Active, and assert that n2 takes over by ``policy`` and that n1 returns as Standby."""
         self.cluster.wait_redundant(GROUP)
+        failovers = self.count_failovers(policy)
         self.power_off("n1")
         self.wait_holder(["n2"], SOLO_START_SECONDS)
         self.web.wait_answer(10, since=time.monotonic())
-        assert reason in self.group_status_on("n2")["reason"]
+        self.wait_running_alone("n2")
         pids = self.server_pids("n2")
         self.lab.power_on("n1")
         self.cluster.wait_running(GROUP, active="n2")
         self.wait_standby("n1")
         assert self.server_pids("n2") == pids, "the group continues under the leader's epoch, without a stop"
         self.cluster.wait_redundant(GROUP)
+        until(lambda: self.count_failovers(policy) == failovers + 1, 30, "one event about the failover", every=0.5)
 
     def assert_only_last_active_starts_alone(self) -> None:
         """Power off both nodes, n1 last, and boot each alone. Assert that only n1 starts the group."""
