@@ -273,6 +273,9 @@ two-nodes: test-setup  ## suite: every row of docs/guides/two-servers.md on real
 	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
 		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py tests/e2e/two_nodes/test_two_nodes_gateway.py $(ARGS)
 
+story: test-setup  ## suite: status, events, alerts and reports must tell the truth about ordinary faults (root, long); ARGS="-k gateway"
+	@$(BIN)/pytest -q -s tests/e2e/story $(ARGS)
+
 observers: test-setup  ## suite: three voters and eight observers, which only run groups (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/membership/test_observers.py $(ARGS)
 

@@ -54,7 +54,7 @@ ROTATION = {
             "deep", "long", "matrix-etcd", "databases", "shares", "arbiter", "monitoring", "modules", "sdk", "ansible",
             "install-test", "manual", "vm-test", "package-test", "arm64", "selinux", "wine", "directories",
             "postgresql-versions", "oldkernel", "promotable", "host-networks", "sim", "sim-leases", "pythons", "lowest",
-            "newest", "pips", "old-systems", "planted-bugs", "newest-python", "applications",
+            "newest", "pips", "old-systems", "planted-bugs", "newest-python", "applications", "story",
         )
     },
     "histories": "histories TIMES=30 HASYS_TIMES=30",

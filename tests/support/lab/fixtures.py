@@ -24,6 +24,7 @@ __all__ = [
 ]
 
 LONGEST_FIRST = (
+    "story_sample",
     "upgrade_data", "join", "two_nodes_arbiter", "replicated_database_demo", "failover_loss", "failover_processes",
     "remote_replicas", "sites", "module_failover", "systemd", "no_majority", "policies", "public_network", "renew",
     "two_nodes", "two_nodes_alone_allowed", "monitors", "shared_disk", "lab_demo", "processes", "member_change",

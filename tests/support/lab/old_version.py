@@ -99,16 +99,16 @@ def _evaluate(environment: Path, module: str, name: str) -> str:
 
 
 class UpgradableCluster(Cluster):
-    """Two nodes and a witness that the old version creates and runs, until :meth:`install` is called for a member.
+    """A cluster that the old version creates and runs, until :meth:`install` is called for a member.
 
     Each member reaches its environment through a symbolic link. Replacing the link acts like a package upgrade: running
     processes keep their code, and everything that they start from then on is the new version.
     """
 
-    def __init__(self, lab: Lab, old: Path) -> None:
+    def __init__(self, lab: Lab, old: Path, *, witness: str | None = "w", options: Sequence[str] = ()) -> None:
         self.old = old
         self._old_pids: dict[str, set[int]] = {}
-        super().__init__(lab)
+        super().__init__(lab, witness=witness, options=options)
 
     def _run_offline(self, *words: str) -> None:
         run(*hasys(self.old), *words, timeout=STEP_TIMEOUT_SECONDS)
