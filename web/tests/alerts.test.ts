@@ -13,6 +13,7 @@ import {
   getAlerts,
   updateDueTimes,
 } from '../src/state/alerts'
+import { getClusterCondition } from '../src/state/health'
 import { applyMessage, EMPTY_SNAPSHOT, getReach } from '../src/state/snapshot'
 
 const NOW = 1_780_000_000_000
@@ -128,7 +129,7 @@ test('a headline names the lost nodes that it concerns', () => {
   const lost = (name: string) => ({ nodes: [{ name, state: 'Lost' }] })
   const groups = [group('web', { redundant: false })]
   expect(textsOf(groups, lost('n2'))[0]).toBe(
-    'n2 is down or unreachable. web would not survive another node failure',
+    'n2 is down or unreachable. web is running on n1. It has no Standby',
   )
   expect(textsOf(groups, lost('n9'))[0]).toBe('web would not survive a node failure')
   expect(textsOf([], lost('n9'))[0]).toBe('n9 is down or unreachable. Cluster shop has lost a node')
@@ -161,4 +162,67 @@ test('a lost node and its consequences make one banner, which hides no other cau
   const behind = group('mail', { redundant: false, alone: 'n3 is behind', hindered: { n3: 'behind' } })
   expect(bannersOf(behind, group('web', down))).toEqual(['down', 'alone'])
   expect(textsOf([behind], cluster)).toContain('n3 is behind')
+})
+
+const lostSince = timestampFromMs(NOW - 60_000)
+const peerDown = `n2 is down since ${i18n.time(lostSince)}`
+const pair = {
+  view: { quorum: false, observed: true, policy: 'gateway' },
+  nodes: [{ name: 'n2', state: 'Lost', lostSince }],
+}
+const serving = { heldBy: 'n1', redundant: false, alone: 'no response', nodes: { n1: 'Active', n2: 'Lost' } }
+const failover = { node: 'n1', took: { seconds: 7n } }
+const notHeld = (kind: string) => ({ ...down, nodes: {}, typedReason: { kind, nodes: ['n1'] } })
+const pending = { ...notHeld('StartPending'), phase: 'FailingOver', startsIn: { seconds: 4n, nanos: 2e8 } }
+
+test.each([
+  ['a pair', pair, 'n1'],
+  ['a cluster with a witness', { ...pair, view: { quorum: true } }, ''],
+])('the failover of %s is a warning that tells of the service', (_, cluster, heldBy) => {
+  const groups = [group('crm', { ...serving, heldBy, failover }, { labels: { 'hasys.display': 'Sales' } })]
+  expect(alertsOf(groups, cluster)).toMatchObject([{ level: 'warning' }])
+  expect(textsOf(groups, cluster)).toEqual([
+    `${peerDown}. Sales failed over to n1 in 7 s and is running. It has no Standby`,
+    'Power on or reconnect n2.',
+  ])
+  expect([...snapshotOf(groups, cluster).clusters.values()].map(getClusterCondition)).toEqual(['alone'])
+})
+
+test('of several groups without a Standby, those that have failed over come first', () => {
+  expect(textsOf([group('crm', serving), group('web', { ...serving, failover })], pair)).toEqual([
+    `${peerDown}. 2 groups are running without a Standby`,
+    'web failed over to n1 in 7 s and is running',
+    'crm is running on n1',
+    'Power on or reconnect n2.',
+  ])
+})
+
+test('a takeover is announced without advice, and its result follows without a gap', () => {
+  const starting = { ...serving, heldBy: '', phase: 'Starting', failover: { node: 'n1' } }
+  expect(textsOf([group('crm', pending)], pair)).toEqual([`${peerDown}. crm starts on n1 in about 5 s`, ''])
+  expect(textsOf([group('crm', starting)], pair)[0]).toBe(`${peerDown}. crm is failing over to n1`)
+  const due = updateDueTimes(new Map(), alertsOf([group('crm', pending)], pair), NOW)
+  const after = updateDueTimes(due, alertsOf([group('crm', serving)], pair), NOW + 5000)
+  expect([...due, ...after]).toEqual([
+    ['shop/takeover', NOW],
+    ['shop/alone', NOW],
+  ])
+})
+
+test('a pair is critical only if a group is down or unknown', () => {
+  const getLevels = (view: object) =>
+    alertsOf([group('crm', view)], pair).map(({ kind, level }) => `${kind} ${level}`)
+  expect(getLevels(notHeld('NotHeld'))).toEqual(['down critical'])
+  expect(getLevels(notHeld('PeerAlive'))).toEqual(['unknown critical'])
+  expect(getLevels({ ...serving, phase: 'Failed' })).toEqual(['down critical'])
+  expect(getLevels({ ...serving, phase: 'Degraded' })).toEqual(['degraded warning'])
+  const paused = { ...serving, phase: 'Degraded', typedReason: { kind: 'WritesPaused' } }
+  expect(getLevels(paused)).toEqual(['alone warning'])
+  expect(textsOf([group('crm', notHeld('NotHeld'))], pair).at(-1)).toContain('recover on a surviving node')
+})
+
+test('a lost quorum stays critical with three voters, and with members that observe nothing', () => {
+  const groups = [group('crm', notHeld('NotHeld'))]
+  expect(kindsOf(groups, { ...pair, view: { observed: true } })).toEqual(['quorum'])
+  expect(kindsOf(groups, { ...pair, view: { policy: 'gateway' } })).toEqual(['quorum'])
 })

@@ -181,6 +181,23 @@ describe('shapes', () => {
     expect(words({ ...build(trio(), group), error: 'timeout' }, true)).toEqual({})
   })
 
+  test('one of two nodes shows its own figures, disk and network without a leader', () => {
+    const nodes = [node('n1', 1), node('n2', 2, { state: 'Lost', figures: undefined })]
+    const group = directory({ node: 'n2', state: 'InStep' })
+    const view = { quorum: false, observed: true, policy: 'gateway' }
+    const cluster = build(nodes, group, view)
+    expect(words(cluster, true)).toEqual({
+      '10.0.0.254': 'responds',
+      public0: 'up',
+      n1: 'online',
+      'n1 public': 'connected',
+      'n1 disk': 'primary',
+    })
+    expect(draw(cluster).sites[0]?.servers.map(({ figures }) => !!figures)).toEqual([true, false])
+    expect(words(build(nodes, { ...group, active: '' }, view))['n1 disk']).toBe('unknown')
+    expect(words(build([node('n1', 1), node('n2', 2)], group, view))['n1 heartbeat0']).toBe('unknown')
+  })
+
   test('a single node has no heartbeat network and no tiebreaker', () => {
     expect(Object.keys(words(build([node('n1', 1)]), true))).toEqual([
       '10.0.0.254',

@@ -15,6 +15,7 @@ import {
   getSiteAction,
   mayBeStandAlone,
   needsPowerOffStatement,
+  needsRecovery,
 } from '../src/state/recovery'
 
 function makeCluster(view: MessageInitShape<typeof ClusterViewSchema>, ...lost: string[]) {
@@ -43,6 +44,20 @@ test('an override is offered only without a quorum, on a responding node of the 
   expect(getOverrideNodes(cluster, db)).toEqual([])
   expect(getOverrideNodes(makeCluster({ policy: 'safe' }, 'n1'), db)).toEqual(['n2'])
   expect(getOverrideNodes(makeCluster({ quorum: true }, 'n1'), web)).toEqual([])
+})
+
+test.each([
+  ['NotHeld', { phase: 'Blocked' }, true, ['n2']],
+  ['', { phase: 'Blocked' }, true, ['n2']],
+  ['PeerAlive', { phase: 'Blocked' }, false, []],
+  ['StartPending', { phase: 'FailingOver' }, false, []],
+  ['', { phase: 'Starting', active: 'n2' }, false, []],
+  ['WritesPaused', { phase: 'Degraded', heldBy: 'n2' }, false, []],
+  ['WritesBlocked', { phase: 'Degraded', heldBy: 'n2' }, true, []],
+])('the reason "%s" of %o decides which recovery is offered', (kind, state, isNeeded, nodes) => {
+  const view = create(GroupViewSchema, { ...state, typedReason: { kind } })
+  expect(needsRecovery(view)).toBe(isNeeded)
+  expect(getOverrideNodes(makeCluster({ policy: 'gateway' }, 'n1'), view)).toEqual(nodes)
 })
 
 test('a replica counts as in sync only if every record names its node', () => {

@@ -47,7 +47,8 @@ def test_overview_shows_failover_and_recovery_live_after_a_power_loss(page: Page
     expect(row).to_contain_text(standby)
     expect(row).to_contain_text("Not redundant")
     banner = page.get_by_role("region", name="Alerts").locator("[data-level]")
-    expect(banner).to_have_text([re.compile(f"{active} is down or unreachable.*web failed over to {standby}")])
+    story = f"{active} is down since .*web failed over to {standby} in .* and is running. It has no Standby"
+    expect(banner).to_have_text([re.compile(story)])
     expect(row).to_contain_text(f"No standby until {active} is back")
     page.get_by_role("button", name=f"Power on {active}").click()
     expect(row).to_contain_text("Healthy", timeout=60_000)

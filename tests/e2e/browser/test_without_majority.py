@@ -29,7 +29,7 @@ def test_group_is_rescued_and_shown_as_serving(page: Page, cluster: Cluster) -> 
         rescue_group(page, "en", "web", survivor)
         cluster.lab.http_probe(VIP, PORT).wait_answer(20)
         main.get_by_role("link", name="web", exact=True).click()
-        forced = pattern("alert.group_forced_without_majority", group="web", node=survivor)
+        forced = pattern("local_override.running", node=survivor)
         expect(main.get_by_text(re.compile(f"web has been running on {survivor} since.*{forced}"))).to_be_visible()
         expect(main.get_by_text("Down", exact=True)).to_have_count(0)
     finally:

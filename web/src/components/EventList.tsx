@@ -3,6 +3,7 @@ import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
 import IconInfoCircle from '@tabler/icons-react/icons/IconInfoCircle'
 import type { Event } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
+import { getEventId } from '../state/recentEvents'
 import classes from './EventList.module.css'
 
 const SEVERITIES = {
@@ -20,7 +21,7 @@ export function EventList({ events, limit = 12 }: { events: readonly Event[]; li
       {events.slice(0, limit).map((event) => {
         const { health, Icon } = SEVERITIES[event.type as keyof typeof SEVERITIES] ?? SEVERITIES.Normal
         return (
-          <li key={event.metadata?.name} data-health={health} data-grade={event.type}>
+          <li key={getEventId(event)} data-health={health} data-grade={event.type}>
             <Icon size={16} color="var(--health)" aria-label={t(`event.${event.type || 'Normal'}`)} />
             <time title={fullTime(event.time)}>{time(event.time)}</time>
             <span>{event.message}</span>
@@ -29,11 +30,4 @@ export function EventList({ events, limit = 12 }: { events: readonly Event[]; li
       })}
     </ol>
   )
-}
-
-/** Merge two overlapping lists of events, newest first. */
-export function mergeEvents(live: readonly Event[], stored: readonly Event[] = []): Event[] {
-  const eventsByName = new Map([...stored, ...live].map((event) => [event.metadata?.name ?? '', event]))
-  const getSequence = (event: Event) => Number(event.metadata?.name.replace(/\D/g, '') ?? 0)
-  return [...eventsByName.values()].sort((a, b) => getSequence(b) - getSequence(a))
 }

@@ -29,7 +29,6 @@ export function ProtectionChecklist({
   )
   const bound = view.failoverBound ? duration(view.failoverBound) : ''
   const checks: [boolean, string][] = [
-    [cluster.view?.quorum ?? false, t(cluster.view?.quorum ? 'protection.quorum' : 'protection.noQuorum')],
     [
       canFailOver(view),
       canFailOver(view)
@@ -42,16 +41,11 @@ export function ProtectionChecklist({
   else if (!bound) checks.push([true, t('protection.auto')])
   else checks.push([true, t(hasLongBound(view) ? 'protection.limit' : 'protection.within', { time: bound })])
   if (node) {
-    checks.push(
-      [
-        node.lease?.valid ?? false,
-        t(node.lease?.valid ? 'protection.lease' : 'protection.noLease', { node: node.name }),
-      ],
-      [
-        node.guard?.armed ?? false,
-        t(node.guard?.armed ? 'protection.guard' : 'protection.noGuard', { node: node.name }),
-      ],
-    )
+    const [hasLease, isArmed] = [node.lease?.valid ?? false, node.guard?.armed ?? false]
+    // Only a leader grants leases. Without one, a node serves by its policy or by an override.
+    if (cluster.view?.quorum)
+      checks.push([hasLease, t(hasLease ? 'protection.lease' : 'protection.noLease', { node: node.name })])
+    checks.push([isArmed, t(isArmed ? 'protection.guard' : 'protection.noGuard', { node: node.name })])
     const watchdog = node.guard?.watchdog
     const hasWatchdog = Boolean(watchdog && watchdog !== 'none')
     checks.push([

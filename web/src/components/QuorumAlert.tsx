@@ -1,6 +1,7 @@
 import { Alert, Button } from '@mantine/core'
 import { Link } from 'wouter'
 import { useI18n } from '../i18n/format'
+import { isPairWithoutLeader } from '../state/health'
 import { hasCompetingSurvivor } from '../state/recovery'
 import type { Cluster } from '../state/snapshot'
 import { recoveryPath } from '../state/url'
@@ -9,7 +10,7 @@ import { recoveryPath } from '../state/url'
 export function QuorumAlert({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const view = cluster.view
-  if (!view || (view.quorum && !view.rival)) return null
+  if (!view || ((view.quorum || isPairWithoutLeader(cluster)) && !view.rival)) return null
   if (hasCompetingSurvivor(cluster)) {
     return <Alert color="red">{t('quorum.chooseSurvivor', { leader: view.leader, rival: view.rival })}</Alert>
   }

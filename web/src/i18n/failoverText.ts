@@ -21,14 +21,13 @@ export function useFailoverText() {
     return {
       /** Explain why the group would not survive the loss of its node. */
       describeRisk(clusterId: string, view: GroupView): string {
-        if (view.heldBy) return t('failover.noQuorum')
         if (view.stopped) return view.reason || t('failover.stopped')
         if (view.inMaintenance) return t('failover.maintenance')
         if (view.paused) return t('failover.paused')
         if (view.failoverMode === 'Manual') return t('failover.manual')
         const lost = getLostStandbys({ nodes: getNodes(clusterId) }, view)
         if (lost.length) return t('failover.untilBack', { names: lost.join(', '), count: lost.length })
-        return view.alone || view.reason || t('failover.alone')
+        return view.alone || (!view.heldBy && view.reason) || t('failover.alone')
       },
       /** Describe which nodes would take over, and within what time. */
       describeFailover(clusterId: string, view: GroupView): string {

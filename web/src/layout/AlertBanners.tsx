@@ -4,7 +4,7 @@ import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
 import { useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
-import { type Alert, combineAlerts, getLostStandbys, type Incident } from '../state/alerts'
+import { type Alert, combineAlerts, type Incident, lacksOnlyStandbys } from '../state/alerts'
 import { useDismissals } from '../state/dismissals'
 import { useSnapshot } from '../state/liveStore'
 import { clusterPath, groupBackupsPath, groupPath, recoveryPath } from '../state/url'
@@ -91,14 +91,18 @@ function AlertBanner({ alert, consequences }: Incident) {
   const isExplained =
     (kind === 'quorum' || kind === 'sites') &&
     path.replace(/\/groups\/[^/]+$/, '') === clusterPath(cluster.id)
-  const failover = consequences.find((consequence) => consequence.kind === 'failover')
-  // After a failover, the first question is whether the service runs. The missing standby comes second.
-  const hasOneCause = kind === 'alone' && rows.every(({ view }) => getLostStandbys(cluster, view).length)
-  const news = (hasOneCause && failover) || alert
-  const effects = [alert, ...consequences].filter((effect) => effect !== news)
-  const causes = isExplained || news !== alert ? [] : describeCauses(alert, i18n)
+  // The sentence about a group without a Standby already tells of its failover.
+  const told = [alert, ...consequences]
+    .filter(lacksOnlyStandbys)
+    .flatMap((each) => each.rows.filter(({ view }) => view.failover?.took))
+  const effects = consequences.filter(
+    (effect) => effect.kind !== 'failover' || !effect.rows.every((row) => told.includes(row)),
+  )
+  const hasFailover = told.length > 0 || effects.some((effect) => effect.kind === 'failover')
+  const causes = isExplained ? [] : describeCauses(alert, i18n)
   const nextStep = isExplained ? '' : describeNextStep(alert, i18n)
   const target = getTargetPath(alert)
+  const isUnknown = kind === 'unreachable' || kind === 'unknown'
   const since = kind === 'down' && rows.length === 1 ? time(rows[0]?.details.since) : ''
   const details = [
     snapshot.clusters.size > 1 && !isClusterAlert(alert) && cluster.name,
@@ -112,7 +116,7 @@ function AlertBanner({ alert, consequences }: Incident) {
       <Icon size={22} aria-hidden />
       <div className={classes.text}>
         <p className={classes.title}>
-          {describeTitle(alert, snapshot.time, i18n, news)}
+          {describeTitle(alert, snapshot.time, i18n)}
           {details.length > 0 && <span className={classes.detail}> {details.join(' · ')}</span>}
         </p>
         {(showsAllCauses ? causes : causes.slice(0, MAX_CAUSES)).map((cause) => (
@@ -133,10 +137,10 @@ function AlertBanner({ alert, consequences }: Incident) {
           )}
           {target !== path && !isExplained && (
             <Link href={target} className={classes.action}>
-              {t(isAboutBackups(alert) ? 'data.open' : `alert.${kind === 'unreachable' ? 'inspect' : link}`)}
+              {t(isAboutBackups(alert) ? 'data.open' : `alert.${isUnknown ? 'inspect' : link}`)}
             </Link>
           )}
-          {path !== '/moves' && failover && (
+          {path !== '/moves' && hasFailover && (
             <Link href="/moves" className={classes.action}>
               {t('alert.timeline')}
             </Link>

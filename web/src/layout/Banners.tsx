@@ -11,6 +11,7 @@ import { AlertBanners } from './AlertBanners'
 import classes from './Banners.module.css'
 import { DeliveryWarning } from './DeliveryWarning'
 import { ProtectionNotice } from './ProtectionNotice'
+import { ReadOnlyNotice } from './ReadOnlyNotice'
 import { useAlerts } from './useAlerts'
 import { useDesktopNotifications } from './useDesktopNotifications'
 import { useTabAlert } from './useTabAlert'
@@ -43,10 +44,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
   const [path] = useLocation()
   // A page about one cluster shows only the warnings for that cluster.
   const pageClusterId = /^\/clusters\/([^/]+)/.exec(path)?.[1]
-  const outdated = [...snapshot.clusters.values()].find(
-    (cluster) =>
-      cluster.outdated && !isUnreachable(cluster) && pageClusterId === encodeURIComponent(cluster.id),
-  )
+  const cluster = [...snapshot.clusters.values()].find(({ id }) => pageClusterId === encodeURIComponent(id))
   const alerts = useAlerts()
   useTabAlert(alerts)
   useDesktopNotifications(alerts)
@@ -63,6 +61,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
       )}
       <ProtectionNotice isDisconnected={stale} />
       <AlertBanners alerts={alerts} pageClusterId={pageClusterId} />
+      {cluster && !stale && <ReadOnlyNotice cluster={cluster} />}
       <AlarmSound alerts={alerts} />
       {managerUpgraded && (
         <Alert color="sea" title={t('layout.managerUpgraded')}>
@@ -76,8 +75,8 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
           {snapshot.error}
         </Alert>
       )}
-      {outdated && !stale && (
-        <Alert color="orange">{t('layout.clusterOutdated', { name: outdated.name })}</Alert>
+      {cluster?.outdated && !isUnreachable(cluster) && !stale && (
+        <Alert color="orange">{t('layout.clusterOutdated', { name: cluster.name })}</Alert>
       )}
       {administrator && path !== '/notifications' && <DeliveryWarning />}
     </div>

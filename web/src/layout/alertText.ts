@@ -1,4 +1,5 @@
 // The sentences of an alert: what has happened, why, and what to do next.
+import { durationMs } from '@bufbuild/protobuf/wkt'
 import type { useI18n } from '../i18n/format'
 import {
   type Alert,
@@ -6,11 +7,13 @@ import {
   getAffectedNodes,
   getFailoverTime,
   getLostStandbys,
+  lacksOnlyStandbys,
 } from '../state/alerts'
 import { getBackupProblems } from '../state/backups'
 import type { GroupRow } from '../state/health'
+import { needsRecovery } from '../state/recovery'
 
-type I18n = Pick<ReturnType<typeof useI18n>, 't' | 'time' | 'ago' | 'translateLabel'>
+type I18n = Pick<ReturnType<typeof useI18n>, 't' | 'time' | 'ago' | 'duration' | 'translateLabel'>
 
 const MAX_NAMES = 5
 
@@ -29,20 +32,44 @@ export const getLastFailoverTime = (alert: Alert) => Math.max(0, ...alert.rows.m
 export const isClusterAlert = ({ kind }: Alert) => ['sites', 'quorum', 'unreachable', 'nodes'].includes(kind)
 
 /** Return the headline. It names the lost nodes, which may be running behind a broken link. */
-export function describeTitle(alert: Alert, now: number, i18n: I18n, news = alert): string {
-  const problem = describeProblem(news, now, i18n)
-  const lost = ['quorum', 'down', 'degraded', 'alone', 'nodes'].includes(alert.kind)
+export function describeTitle(alert: Alert, now: number, i18n: I18n): string {
+  const problem = describeProblem(alert, now, i18n)
+  const lost = ['quorum', 'down', 'takeover', 'degraded', 'alone', 'nodes'].includes(alert.kind)
     ? getAffectedNodes(alert)
     : []
   if (!lost.length) return problem
-  const nodes = i18n.t('alert.nodesDown', { count: lost.length, names: listNames(lost, i18n) })
+  const names = listNames(lost, i18n)
+  const time = lost.length === 1 ? i18n.time(alert.cluster.nodes.get(names)?.lostSince) : ''
+  const nodes = time
+    ? i18n.t('alert.nodeDownSince', { node: names, time })
+    : i18n.t('alert.nodesDown', { count: lost.length, names })
   // A browser tab shows only the first words, so the worse news comes first.
   return alert.level === 'critical' ? `${problem}. ${nodes}` : `${nodes}. ${problem}`
 }
 
-function describeProblem(alert: Alert, now: number, { t, ago }: I18n): string {
+/** Return what has become of a group after the loss of a node, or what is about to. */
+function describeService({ view, displayName: group, condition }: GroupRow, { t, duration }: I18n): string {
+  const { startsIn, failover, active } = view
+  if (startsIn) {
+    const time = duration(Math.max(1, Math.ceil(durationMs(startsIn) / 1000)) * 1000)
+    return t('alert.startsIn', { group, node: view.typedReason?.nodes[0], time })
+  }
+  if (condition === 'moving') return t('alert.failingOver', { group, node: failover?.node })
+  return failover?.took && failover.node === active
+    ? t('alert.runningAfterFailover', { group, node: active, time: duration(failover.took) })
+    : t('alert.running', { group, node: active })
+}
+
+function describeProblem(alert: Alert, now: number, i18n: I18n): string {
+  const { t, ago } = i18n
   const { kind, cluster, rows } = alert
   if (isClusterAlert(alert)) return t(`alert.${kind}`, { cluster: cluster.name })
+  const only = rows.length === 1 ? rows[0] : undefined
+  if (kind === 'takeover' && only) return describeService(only, i18n)
+  if (lacksOnlyStandbys(alert))
+    return only
+      ? `${describeService(only, i18n)}. ${t('alert.noStandby')}`
+      : t('alert.noStandbyMany', { count: rows.length })
   const age = kind === 'failover' ? ago(now - getLastFailoverTime(alert)) || t('alert.justNow') : ''
   const key = kind === 'alone' && getAffectedNodes(alert).length ? 'aloneNow' : kind
   if (rows.length > 1) return t(`alert.${key}Many`, { count: rows.length, ago: age })
@@ -65,7 +92,8 @@ function getGroupCause({ kind, cluster }: Alert, { view, details }: GroupRow, i1
   if (kind === 'failover') return details.lastFailover?.cause ?? ''
   if (kind === 'massChange') return i18n.t('alert.massChangeCause')
   if (kind === 'backup') return getBackupProblems(view)[0] ?? i18n.t('data.overdue')
-  if (kind === 'alone' && getLostStandbys(cluster, view).length) return ''
+  if (kind === 'takeover') return ''
+  if (kind === 'alone' && getLostStandbys(cluster, view).length) return view.heldBy ? view.reason : ''
   if (kind === 'alone') return view.alone || view.reason || i18n.t('failover.alone')
   return view.reason || i18n.translateLabel(view.phase)
 }
@@ -91,6 +119,10 @@ export function describeCauses(alert: Alert, i18n: I18n): string[] {
       .map(([key, names]) => t(`alert.${key}`, { names: listNames(names, i18n) }))
     return [sentences.join(' ')]
   }
+  if (rows.length > 1 && (kind === 'takeover' || lacksOnlyStandbys(alert)))
+    return [...rows]
+      .sort((a, b) => Number(!a.view.failover) - Number(!b.view.failover))
+      .map((row) => [describeService(row, i18n), getGroupCause(alert, row, i18n)].filter(Boolean).join(' — '))
   const rowsByCause = new Map<string, GroupRow[]>()
   for (const row of rows) {
     const cause = getGroupCause(alert, row, i18n)
@@ -108,12 +140,16 @@ export function describeCauses(alert: Alert, i18n: I18n): string[] {
 
 /** Return the recommended action, or an empty string if none is needed. */
 export function describeNextStep(alert: Alert, i18n: I18n): string {
-  const { kind, rows } = alert
+  const { kind, cluster, rows } = alert
   const { t } = i18n
-  if (kind === 'failover') return ''
+  if (kind === 'failover' || kind === 'takeover') return ''
   const lost = getAffectedNodes(alert)
   const names = listNames(lost, i18n)
-  if (kind === 'down' && rows.some(({ view }) => view.phase === 'Failed')) return t('alert.downNextRetry')
+  const hasLeader = cluster.view?.quorum
+  if (kind === 'down' && rows.some(({ view }) => view.phase === 'Failed'))
+    return t(hasLeader ? 'alert.downNextRetry' : 'alert.downNextFix')
+  if ((kind === 'down' || kind === 'degraded') && !hasLeader && rows.some(({ view }) => needsRecovery(view)))
+    return t('alert.quorumNext')
   if ((kind === 'down' || kind === 'alone') && names) {
     const hasSurvivor = rows.some(({ view }) =>
       Object.keys({ ...view.nodes, ...view.hindered }).some((node) => !lost.includes(node)),

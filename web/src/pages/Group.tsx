@@ -6,7 +6,7 @@ import { BackupSummary } from '../components/BackupSummary'
 import { DatabasePanel } from '../components/DatabasePanel'
 import { DifferencesPanel } from '../components/DifferencesPanel'
 import { DrillPanel } from '../components/DrillPanel'
-import { EventList, mergeEvents } from '../components/EventList'
+import { EventList } from '../components/EventList'
 import { FarmInstances } from '../components/FarmInstances'
 import { Health } from '../components/Health'
 import { HistoryLinks } from '../components/history/HistoryLinks'
@@ -36,11 +36,12 @@ import { getGroupActions } from '../state/actions'
 import { getProductName, isInHandover, isWithOtherManager } from '../state/adoption'
 import { getLostStandbys } from '../state/alerts'
 import { displayName } from '../state/displayName'
-import { canFailOver, getGroupCondition, needsAttention } from '../state/health'
-import { getNodes, useSnapshot } from '../state/liveStore'
+import { canFailOver, getGroupCondition, isPairWithoutLeader, needsAttention } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
-import { insertByTime, useOutageEvents } from '../state/outageEvents'
+import { useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
+import { insertByTime, mergeEvents } from '../state/recentEvents'
 import { needsRecovery } from '../state/recovery'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { addPartsPath, flowPath, groupSettingsPath, NEW_GROUP } from '../state/url'
@@ -122,7 +123,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       {view.adoption && isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
       {!isWithOtherManager(view) && (
-        <StatusSummary clusterId={cluster.id} details={details} view={view} unreachable={unreachable} />
+        <StatusSummary cluster={cluster} details={details} view={view} unreachable={unreachable} />
       )}
       {isNew && backups}
       <GroupPicture
@@ -198,7 +199,8 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {view.adoption && !isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
       <RecentOperations cluster={cluster} group={view.name} unreachable={unreachable} />
       <Panel title={t('group.events')} aside={<HistoryLinks groupKey={`${cluster.id}/${view.name}`} />} flush>
-        <EventList events={insertByTime(events, outages)} />
+        {/* One of two nodes records its outages itself. */}
+        <EventList events={isPairWithoutLeader(cluster) ? events : insertByTime(events, outages)} />
       </Panel>
     </div>
   )
@@ -211,45 +213,32 @@ function isAbout(event: Event, group: string): boolean {
 }
 
 /** Describe the state of the group in plain language. */
-function StatusSummary({
-  clusterId,
-  details,
-  view,
-  unreachable,
-}: {
-  clusterId: string
-  details: GroupNews
-  view: GroupView
-  unreachable: boolean
-}) {
+function StatusSummary({ cluster, details, view, unreachable }: GroupContentProps) {
   const { t, time } = useI18n()
   const failoverText = useFailoverText()
   // `view.since` is the time of the assignment, which says nothing about when the group stopped.
   const since = time(details.since ?? (view.active ? view.since : undefined))
   const serving = view.seats.filter((instance) => view.nodes[instance.node] === 'Active').length
-  const locationText = view.seats.length
-    ? t('group.serving', {
-        group: displayName(view.name, view.labels),
-        count: serving,
-        all: view.seats.length,
-      })
-    : view.active
-      ? t('group.runs', { group: displayName(view.name, view.labels), node: view.active, time: since })
-      : since
-        ? t('group.notRunning', { group: displayName(view.name, view.labels), time: since })
-        : t('action.notRunning', { group: displayName(view.name, view.labels) })
-  const cause = view.active && !view.heldBy ? details.cause : view.reason
-  const isStandbyLost = getLostStandbys({ nodes: getNodes(clusterId) }, view).length > 0
-  const outlook = unreachable
-    ? ''
-    : view.active
-      ? canFailOver(view)
-        ? failoverText.describeFailover(clusterId, view)
-        : failoverText.describeRisk(clusterId, view)
-      : ''
+  const group = displayName(view.name, view.labels)
+  // Without a leader, `active` also names a node on which the group is starting or has failed.
+  const isRunning = view.active !== '' && (view.nodes[view.active] ?? 'Active') === 'Active'
+  const describeLocation = () => {
+    if (view.seats.length) return t('group.serving', { group, count: serving, all: view.seats.length })
+    if (getGroupCondition(view) === 'silent') return `${t('alert.unknown', { group })}.`
+    if (isRunning)
+      return t(since ? 'group.runs' : 'action.runningOn', { group, node: view.active, time: since })
+    return since && !view.active
+      ? t('group.notRunning', { group, time: since })
+      : t('action.notRunning', { group })
+  }
+  // `details.cause` belongs to the last assignment, which only a leader keeps up to date.
+  const cause = view.active && cluster.view?.quorum ? details.cause : view.reason
+  const isStandbyLost = getLostStandbys(cluster, view).length > 0
+  const describeOutlook = canFailOver(view) ? failoverText.describeFailover : failoverText.describeRisk
+  const outlook = isRunning && !unreachable ? describeOutlook(cluster.id, view) : ''
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '110ch' }} aria-live="polite">
-      {locationText}
+      {describeLocation()}
       {cause && ` ${t('group.because', { cause: cause })}`}{' '}
       {outlook && (
         <>

@@ -2,7 +2,7 @@ import { lazy } from 'react'
 import { Link } from 'wouter'
 import { ActionMenu } from '../components/ActionMenu'
 import { Deferred } from '../components/Deferred'
-import { EventList, mergeEvents } from '../components/EventList'
+import { EventList } from '../components/EventList'
 import { GroupName } from '../components/GroupName'
 import { MetricCharts } from '../components/history/MetricCharts'
 import { InterfaceList } from '../components/InterfaceList'
@@ -18,6 +18,8 @@ import { getNodeActions } from '../state/actions'
 import { displayName } from '../state/displayName'
 import { useSnapshot } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
+import { mergeEvents } from '../state/recentEvents'
+import { hasPendingStart } from '../state/recovery'
 import { isNodeRunning } from '../state/servers'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { groupPath } from '../state/url'
@@ -55,9 +57,11 @@ function NodeContent({
     cluster.events.filter((event) => event.node === node.name || event.regarding?.name === node.name),
   )
   const maintenance = node.maintenance && t('node.maintenance', { cause: node.maintenance })
-  const warnings = [maintenance, node.message, node.guard?.message].filter(Boolean)
+  // The message of a lost node advises its replacement, which nobody should begin during a takeover.
+  const isTakenOver = node.state === 'Lost' && hasPendingStart(cluster)
+  const warnings = [maintenance, isTakenOver ? '' : node.message, node.guard?.message].filter(Boolean)
   // For a node that is down, its replacement or removal is the likely next step, so the panel comes first.
-  const administration = permissions.operate && !unreachable && (
+  const administration = permissions.operate && !unreachable && !isTakenOver && (
     <Deferred>
       <NodeAdministration cluster={cluster} node={node} />
     </Deferred>
@@ -110,7 +114,7 @@ function NodeContent({
             </ul>
           </Panel>
         )}
-        <ProtectionPanel node={node} />
+        <ProtectionPanel node={node} hasLeader={Boolean(cluster.view?.quorum)} />
         <MachinePanel node={node} />
         <ProcessesPanel node={node} />
       </div>
@@ -123,7 +127,8 @@ function NodeContent({
   )
 }
 
-function ProtectionPanel({ node }: { node: NodeView }) {
+/** Only a leader grants leases, so the lack of one says nothing while there is no leader. */
+function ProtectionPanel({ node, hasLeader }: { node: NodeView; hasLeader: boolean }) {
   const { t } = useI18n()
   if (node.role === 'Witness') return null
   const watchdog = node.guard?.watchdog
@@ -133,7 +138,7 @@ function ProtectionPanel({ node }: { node: NodeView }) {
         items={[
           [
             t('node.lease'),
-            node.lease?.valid ? t('node.valid') : <b className="warn">{t('node.noLease')}</b>,
+            hasLeader && (node.lease?.valid ? t('node.valid') : <b className="warn">{t('node.noLease')}</b>),
           ],
           [
             t('node.guard'),

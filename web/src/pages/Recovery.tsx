@@ -16,14 +16,16 @@ import { Consistency, type GroupView, Resources } from '../generated/hasys/v1/ap
 import type { Group } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
 import { fullName } from '../state/displayName'
-import { getGroupCondition } from '../state/health'
+import { getGroupCondition, isPairWithoutLeader } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
 import {
   getOverrideNodes,
   getSiteAction,
   hasCompetingSurvivor,
+  hasPendingStart,
   isResponding,
   mayRequestRecovery,
+  needsNoOperator,
   needsQuorumToStart,
   needsRecovery,
 } from '../state/recovery'
@@ -58,6 +60,15 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
   const needsTakeover = getSites(cluster).some(({ name }) => getSiteAction(cluster, name) === 'takeover')
   const sites = <SitesPanel cluster={cluster} />
   const isSiteFirst = needsTakeover || cluster.view?.rival
+  const isNeeded = [...cluster.groups.values()].some(({ view }) => view && needsRecovery(view))
+  const isOptional = isPairWithoutLeader(cluster) && !isNeeded
+  if (hasPendingStart(cluster) && !isNeeded)
+    return (
+      <>
+        <GroupsPanel cluster={cluster} hasQuorum={hasQuorum} />
+        <MembersPanel cluster={cluster} />
+      </>
+    )
   return (
     <>
       {hasCompetingSurvivor(cluster) ? (
@@ -72,15 +83,19 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
             ? t('recovery.stillMissing', { names: missing.join(', ') })
             : t('recovery.allRespond')}
         </Alert>
+      ) : isOptional ? (
+        <Alert color="orange" title={t('recovery.optionalTitle')}>
+          {missing.length
+            ? t('recovery.optional', { names: missing.join(', ') })
+            : t('recovery.repairNetwork')}
+        </Alert>
       ) : (
         <Alert color="red" title={t('quorum.title')}>
           {missing.length ? t('quorum.start', { names: missing.join(', ') }) : t('recovery.repairNetwork')}{' '}
           {t('recovery.safest')}
         </Alert>
       )}
-      {(!hasQuorum || [...cluster.groups.values()].some(({ view }) => view && needsRecovery(view))) && (
-        <RecoverButton cluster={cluster} />
-      )}
+      {(!hasQuorum || isNeeded) && <RecoverButton cluster={cluster} optional={isOptional} />}
       {isSiteFirst && sites}
       <GroupsPanel cluster={cluster} hasQuorum={hasQuorum} />
       <MembersPanel cluster={cluster} />
@@ -89,7 +104,7 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
         <Panel title={t('recovery.return')}>
           <ol className={classes.steps}>
             {!hasQuorum && <li>{t('recovery.returnPower')}</li>}
-            {!hasQuorum && <li>{t('recovery.returnAutomatic')}</li>}
+            {!hasQuorum && !isOptional && <li>{t('recovery.returnAutomatic')}</li>}
             <li>{t('recovery.returnReplicas')}</li>
             <li>{t('recovery.returnQuarantine')}</li>
             {missing.length > 0 && (
@@ -182,6 +197,7 @@ function GroupRow({ cluster, view, stored, allowed }: GroupRowProps) {
       return view.active ? t('action.runningOn', { group: view.name, node: view.active }) : view.reason
     if (view.stopped) return t('recovery.stopped')
     if (startingOn) return t('recovery.starting', { node: startingOn })
+    if (view.active || needsNoOperator(view)) return view.reason
     if (needsQuorumToStart(cluster, view)) return t('recovery.database')
     return t(getOverrideNodes(cluster, view, stored).length ? 'recovery.down' : 'recovery.noNode')
   }

@@ -2,7 +2,7 @@
 import { timestampMs } from '@bufbuild/protobuf/wkt'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import { findMassChange, getBackupProblems, isOverdue } from './backups'
-import { type GroupRow, getGroupRowsByCluster } from './health'
+import { type GroupRow, getGroupRowsByCluster, isPairWithoutLeader, isTakingOver } from './health'
 import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './snapshot'
 
 /**
@@ -15,7 +15,9 @@ const KINDS = {
   quorum: { level: 'critical', delay: 2000 },
   massChange: { level: 'critical', delay: 0 },
   down: { level: 'critical', delay: 2000 },
+  unknown: { level: 'critical', delay: 2000 },
   unreachable: { level: 'critical', delay: 2000 },
+  takeover: { level: 'warning', delay: 0 },
   moving: { level: 'warning', delay: 30_000 },
   degraded: { level: 'warning', delay: 5000 },
   alone: { level: 'warning', delay: 5000 },
@@ -62,13 +64,20 @@ export function getLostStandbys({ nodes }: Pick<Cluster, 'nodes'>, view: GroupVi
   return view.active && others.every((node) => nodes.get(node)?.state === 'Lost') ? others.sort() : []
 }
 
+/** Return whether the node may be one of the group's. Without a leader, only a group that is held names its nodes. */
+function mayRunOn(view: GroupView, node: string): boolean {
+  return node in view.nodes || node in view.hindered || !Object.keys(view.nodes).length
+}
+
+/** Return whether the alert is about running groups that lack nothing but their lost nodes. */
+export function lacksOnlyStandbys({ kind, cluster, rows }: Alert): boolean {
+  return kind === 'alone' && rows.every(({ view }) => getLostStandbys(cluster, view).length > 0)
+}
+
 /** Return the lost nodes that the alert concerns. */
 export function getAffectedNodes({ kind, cluster, rows }: Alert): string[] {
   return getLostNodes(cluster).filter(
-    (node) =>
-      kind === 'nodes' ||
-      kind === 'quorum' ||
-      rows.some(({ view }) => node in view.nodes || node in view.hindered),
+    (node) => kind === 'nodes' || kind === 'quorum' || rows.some(({ view }) => mayRunOn(view, node)),
   )
 }
 
@@ -91,8 +100,8 @@ export function combineAlerts(alerts: readonly Alert[]): Incident[] {
 
 function isConsequence(alert: Alert, leading: Alert): boolean {
   if (alert.cluster.id !== leading.cluster.id || leading.acknowledged) return false
-  if (!['alone', 'failover'].includes(alert.kind) || !['down', 'alone', 'nodes'].includes(leading.kind))
-    return false
+  if (!['alone', 'failover'].includes(alert.kind)) return false
+  if (!['down', 'takeover', 'alone', 'nodes'].includes(leading.kind)) return false
   const named = getAffectedNodes(leading)
   return alert.rows.every((row) => {
     const lost =
@@ -142,18 +151,20 @@ function getClusterAlerts(
   if (cluster.view.rival) add('sites')
   addGroups('split', ({ view }) => !!view.heldBy && view.mode !== 'Farm' && getActiveNodes(view).length > 1)
   addGroups('massChange', (row) => findMassChange(row.view, dismissed[row.key]) !== undefined)
-  if (!cluster.view.quorum) {
+  if (!cluster.view.quorum && !isPairWithoutLeader(cluster)) {
     const expectedToRun = rows.filter((row) => row.condition !== 'stopped')
     add('quorum', expectedToRun)
     return alerts
   }
   addGroups('down', (row) => row.condition === 'failed')
-  addGroups('moving', (row) => row.condition === 'moving')
+  addGroups('unknown', (row) => row.condition === 'silent')
+  addGroups('takeover', ({ view }) => isTakingOver(view))
+  addGroups('moving', (row) => row.condition === 'moving' && !row.view.startsIn)
   addGroups('degraded', (row) => row.condition === 'degraded' && !row.acknowledged && !row.view.inMaintenance)
   addGroups('alone', (row) => !row.acknowledged && hasLostRedundancy(cluster, row))
   // The alerts of the groups name the lost nodes. This one is for a node that no group needs, like a witness.
   const isNeeded = (node: string) =>
-    rows.some(({ view }) => !view.stopped && !view.redundant && (node in view.nodes || node in view.hindered))
+    rows.some(({ view }) => !view.stopped && !view.redundant && mayRunOn(view, node))
   if (getLostNodes(cluster).some((node) => !isNeeded(node))) add('nodes')
   addGroups('backup', ({ view }) => isOverdue(view) || getBackupProblems(view).length > 0)
   addGroups('failover', (row) => row.condition !== 'stopped' && getFailoverTime(row) > failoversAfter)
@@ -182,13 +193,16 @@ export type DueTimes = ReadonlyMap<string, number>
 
 /**
  * Return when each alert is due. Without `previous`, the page has just loaded and the age of the problems is
- * unknown, so they are due at once. A group that is merely starting is not a problem yet.
+ * unknown, so they are due at once. A group that is merely starting is not a problem yet. The result of a takeover
+ * replaces its announcement without a gap.
  */
 export function updateDueTimes(previous: DueTimes | undefined, alerts: Alert[], now: number): DueTimes {
   return new Map(
-    alerts.map(({ key, kind }) => [
+    alerts.map(({ key, kind, cluster }) => [
       key,
-      previous?.get(key) ?? (previous || kind === 'moving' ? now + KINDS[kind].delay : 0),
+      (kind === 'alone' ? previous?.get(`${cluster.id}/takeover`) : undefined) ??
+        previous?.get(key) ??
+        (previous || kind === 'moving' ? now + KINDS[kind].delay : 0),
     ]),
   )
 }

@@ -1,7 +1,7 @@
 // Pure functions that locate a network fault: at the cable of one node, in a whole network or at a gateway.
 import type { Timestamp } from '@bufbuild/protobuf/wkt'
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
-import type { NodeView } from '../generated/hasys/v1/api_pb'
+import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
 import type { NodeFigures, TrafficFigures } from '../generated/hasys/v1/monitors_pb'
 import { type Condition, compareConditions } from './health'
 import { answersHeartbeats, getPathsBetween } from './networks'
@@ -37,11 +37,16 @@ export interface Gateway {
   readonly status: Status
 }
 
-/** Return whether a leader receives the nodes' reports, and the manager receives the leader's. */
-export const isMeasured = (cluster: Cluster) => !isUnreachable(cluster) && Boolean(cluster.view?.quorum)
+/** Return whether the manager receives current reports: from a leader, or from a node that `observes` by itself. */
+function hasReports(cluster: Cluster, observes: boolean): boolean {
+  return !isUnreachable(cluster) && Boolean(cluster.view?.quorum || (cluster.view?.observed && observes))
+}
+
+/** Return whether the states of a group's resources are current. */
+export const isMeasured = (cluster: Cluster, view: GroupView) => hasReports(cluster, view.active !== '')
 
 export function isReporting(cluster: Cluster, node: NodeView | undefined): node is NodeView {
-  return isMeasured(cluster) && node !== undefined && node.state !== 'Lost'
+  return node !== undefined && node.state !== 'Lost' && hasReports(cluster, node.figures !== undefined)
 }
 
 /** Return the node's metrics, unless they may be outdated. */
@@ -172,6 +177,7 @@ function getHeartbeatStatus(cluster: Cluster, node: NodeView, network: number): 
   if (hasNoLink(cluster, node, network)) return NO_LINK
   const paths = getPaths(cluster, node, network)
   if (!paths.length) return { condition: 'silent', word: 'noPeer' }
+  if (!cluster.view?.quorum) return UNKNOWN // Only a leader learns which paths are lost.
   const isIsolated = (member: NodeView) =>
     getPaths(cluster, member, network).every((path) => path.state !== 'healthy')
   const lost = paths.filter((path) => path.state !== 'healthy')

@@ -20,7 +20,8 @@ export interface EventThread {
 
 export function getEventKey(entry: PastEvent): string {
   const metadata = entry.event?.metadata
-  return `${entry.cluster}/${metadata?.name}/${metadata?.resourceVersion}`
+  const id = entry.event?.id || `${metadata?.name}/${metadata?.resourceVersion}`
+  return `${entry.cluster}/${id}`
 }
 
 /** Merge two lists of events, newest first and without duplicates. `newer` was fetched after `older`. */

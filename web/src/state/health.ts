@@ -27,14 +27,35 @@ export const needsAttention = (condition: Condition) =>
 
 /** Return the condition of a group in a reachable cluster. */
 export function getGroupCondition(group: GroupView): Condition {
-  if (group.heldBy) return 'alone' // The group serves without a quorum, so it cannot fail over.
+  if (group.heldBy && hasNoFault(group)) return 'alone'
   if (group.stopped || group.adoption?.phase === 'Reverted') return 'stopped'
+  if (group.typedReason?.kind === 'PeerAlive') return 'silent'
   if (isWithOtherManager(group)) return 'moving'
   if (group.phase === 'FailingOver' || group.phase === 'Starting' || group.phase === 'Stopping')
     return 'moving'
   if (group.phase === 'Degraded') return 'degraded'
   if (group.phase !== 'Running') return 'failed'
   return canFailOver(group) ? 'well' : 'alone'
+}
+
+/** Return whether a group that serves without a leader has no known fault, even if its phase is Degraded. */
+function hasNoFault({ alone, phase, forced, typedReason }: GroupView): boolean {
+  if (!alone) return true // A member of 0.4.0 reports only that the group serves.
+  return phase === 'Degraded' && (forced || typedReason?.kind === 'WritesPaused')
+}
+
+/** Return whether a node is about to start the group by itself, or is starting it after the loss of a node. */
+export function isTakingOver(group: GroupView): boolean {
+  const { startsIn, failover } = group
+  return !!startsIn || (!!failover && !failover.took && getGroupCondition(group) === 'moving')
+}
+
+/**
+ * Return whether one of two nodes reports by itself what it runs. A pair has no leader after any failure of a node,
+ * and needs none to serve, so this is no emergency.
+ */
+export function isPairWithoutLeader({ view }: Pick<Cluster, 'view'>): boolean {
+  return !!view && !view.quorum && view.observed && !!(view.policy || view.absentVoter)
 }
 
 /** Return whether the service would recover automatically if its node failed now. */
@@ -60,7 +81,7 @@ export function getNodeCondition(node: NodeView): Condition {
 export function getClusterCondition(cluster: Cluster): Condition {
   if (isAccessDenied(cluster)) return 'stopped'
   if (isUnreachable(cluster) || !cluster.view) return 'silent'
-  if (!cluster.view.quorum) return 'failed'
+  if (!cluster.view.quorum) return isPairWithoutLeader(cluster) ? 'alone' : 'failed'
   return getWorstCondition([...cluster.nodes.values()].map(getNodeCondition)) === 'well' ? 'well' : 'alone'
 }
 

@@ -2,7 +2,7 @@
 // codes and output.
 import { keepPreviousData, useQuery } from '@tanstack/react-query'
 import { rpc } from '../api/client'
-import { type GroupView, Resources } from '../generated/hasys/v1/api_pb'
+import { Consistency, type GroupView, Resources } from '../generated/hasys/v1/api_pb'
 import type {
   Event,
   Group,
@@ -40,13 +40,15 @@ export function useGroupObjects(
   const states = view?.resources
     .map((resource) => `${resource.name} ${resource.state} ${resource.message}`)
     .join()
+  const consistency = cluster.view?.observed ? Consistency.Observed : Consistency.Linearizable
+  const revision = [String(version), view?.phase, String(view?.epoch), states]
   return useQuery({
-    queryKey: ['stored', cluster.id, view?.name, String(version), view?.phase, String(view?.epoch), states],
+    queryKey: ['stored', cluster.id, view?.name, ...revision, consistency],
     queryFn: async () => {
       const group = view?.name ?? ''
       const [objects, events] = await Promise.all([
-        rpc(Resources.method.list, { group }, cluster.id),
-        rpc(Resources.method.list, { kind: 'Event', group, limit: 30 }, cluster.id),
+        rpc(Resources.method.list, { group, consistency }, cluster.id),
+        rpc(Resources.method.list, { kind: 'Event', group, limit: 30, consistency }, cluster.id),
       ])
       return partitionObjects(objects.objects, events.objects, group)
     },

@@ -1,5 +1,4 @@
-// The events that the manager records about outages. A cluster without quorum records none itself.
-import { timestampMs } from '@bufbuild/protobuf/wkt'
+// The events that the manager records about outages. A cluster that is down records none itself.
 import { useQuery } from '@tanstack/react-query'
 import { rpc } from '../api/client'
 import { Past } from '../generated/hasys/manager/v1/manager_pb'
@@ -28,14 +27,4 @@ export function useOutageEvents(cluster: string, group = ''): readonly Event[] {
     refetchInterval: REFRESH_MS,
   })
   return data?.events.flatMap(({ event }) => event ?? []) ?? []
-}
-
-/** Insert events into a list by their time. Both lists are newest first, and each keeps its own order. */
-export function insertByTime(events: readonly Event[], others: readonly Event[]): Event[] {
-  const getTime = (event: Event) => (event.time ? timestampMs(event.time) : 0)
-  const result = [...events]
-  for (const other of others) {
-    result.splice(result.findLastIndex((event) => getTime(event) >= getTime(other)) + 1, 0, other)
-  }
-  return result
 }

@@ -101,14 +101,14 @@ export function getServer(cluster: Cluster, group: GroupNews, view: GroupView, n
   const resources = instance?.resources ?? view.resources
   const hasAddress = resources.some(({ kind, state }) => kind === 'VirtualIP' && state === 'Running')
   const status = getMemberStatus(cluster, node)
-  const obstacle = isMeasured(cluster) ? (view.hindered[name] ?? '') : ''
+  const obstacle = isMeasured(cluster, view) ? (view.hindered[name] ?? '') : ''
   const isShownAtCable = Object.values(node?.networks ?? {}).includes(obstacle)
   return {
     name,
     status: { ...status, note: (!isShownAtCable && obstacle) || status.note },
     role,
     virtualIps: role === 'Active' && (hasAddress || view.heldBy || instance) ? view.addresses : [],
-    share: isMeasured(cluster) ? instance?.percent : undefined,
+    share: isMeasured(cluster, view) ? instance?.percent : undefined,
     figures: getCurrentMetrics(cluster, node),
     isDiskFailed: isReporting(cluster, node) && node.diskFailed,
     publicCables: getPublicInterfaces(group, name).map((port) => getPublicCable(cluster, name, port)),
@@ -122,7 +122,11 @@ function getMemberStatus(cluster: Cluster, node: NodeView | undefined): Status {
   const isNetworkFault =
     node.messageCode === 'PathFault' || Object.values(node.networks).includes(node.message)
   const note = node.message
-  if (node.state === 'Lost') return { condition: 'failed', word: 'noResponse', note }
+  if (node.state === 'Lost') {
+    // Without a leader, the message only advises a replacement, which is a matter for the node's page.
+    const cause = cluster.view?.quorum ? note : undefined
+    return { condition: 'failed', word: 'noResponse', note: cause, since: node.lostSince }
+  }
   if (node.state === 'Drained') return { condition: 'stopped', word: 'drained', note }
   if (node.state !== 'Ready') return { condition: 'degraded', word: 'notReady', note }
   if (node.maintenance) return { condition: 'alone', word: 'maintenance', note: node.maintenance }
@@ -178,11 +182,11 @@ function getTiebreakers(cluster: Cluster, groupNodes: readonly string[]): Tiebre
     )
   const policy = cluster.view?.policy
   if (policy !== 'arbiter' && policy !== 'gateway') return tiebreakers
-  // The message of an armed guard is its reason why the policy could not decide a takeover.
+  // The message of an armed guard is its reason why the policy could not decide a takeover. Only a leader has it.
   const reports = members
     .filter((node) => node.role === 'Voter')
     .map((node): Status => {
-      if (!isReporting(cluster, node) || !node.guard?.armed) return UNKNOWN
+      if (!cluster.view?.quorum || !isReporting(cluster, node) || !node.guard?.armed) return UNKNOWN
       const note = node.guard.message && `${node.name}: ${node.guard.message}`
       return note ? { condition: 'failed', word: 'unusable', note } : { condition: 'well', word: 'usable' }
     })

@@ -32,9 +32,21 @@ export function getRecoveryNodes(cluster: Members): string[] {
   return atPrimarySite.length ? atPrimarySite : getRespondingNodes(cluster)
 }
 
-/** Return whether a group is down although no operator has stopped it. */
+/** Return whether a node is about to start the group, or may well be running it. An operator could only do harm. */
+export function needsNoOperator({ typedReason }: GroupView): boolean {
+  return typedReason?.kind === 'StartPending' || typedReason?.kind === 'PeerAlive'
+}
+
+/** Return whether a group waits for an operator. The phase decides if the cause has no kind, as on 0.4.0. */
 export function needsRecovery(view: GroupView): boolean {
-  return !view.stopped && !view.heldBy && ['Blocked', 'Failed', 'Stopped'].includes(view.phase)
+  if (view.stopped || needsNoOperator(view)) return false
+  if (view.typedReason?.kind === 'WritesBlocked') return true
+  return !view.heldBy && ['Blocked', 'Failed', 'Stopped'].includes(view.phase)
+}
+
+/** Return whether a node will start some group by itself in a few seconds. */
+export function hasPendingStart({ groups }: Pick<Cluster, 'groups'>): boolean {
+  return [...groups.values()].some(({ view }) => view?.startsIn)
 }
 
 /** Return whether the group has a database, whose promotion needs a quorum unless the nodes use tokens. */
@@ -45,8 +57,8 @@ export function needsQuorumToStart(cluster: Members, view: GroupView): boolean {
 
 /** Return the nodes on which a quorum override can start a group. Another site needs a takeover instead. */
 export function getOverrideNodes(cluster: Members, view: GroupView, stored?: Group): string[] {
-  if (!cluster.view || cluster.view.quorum || view.heldBy || view.stopped) return []
-  if (needsQuorumToStart(cluster, view)) return []
+  if (!cluster.view || cluster.view.quorum || view.heldBy || view.active || view.stopped) return []
+  if (needsNoOperator(view) || needsQuorumToStart(cluster, view)) return []
   return getRespondingNodes(cluster, cluster.view.home).filter(
     (name) => stored?.spec?.nodes.some((node) => node.name === name) ?? true,
   )

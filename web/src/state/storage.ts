@@ -86,10 +86,12 @@ export function getStorage(
     const object = stored.find((candidate) => candidate.kind === kind && candidate.name === name)
     const description = DESCRIBERS[kind]?.({ cluster, resource, nodes, uid: object?.uid ?? '', now })
     if (!description) return []
-    const primary = isReporting(cluster, cluster.nodes.get(description.primary)) ? description.primary : ''
+    const isCurrent =
+      isMeasured(cluster, view) && isReporting(cluster, cluster.nodes.get(description.primary))
+    const primary = isCurrent ? description.primary : ''
     const replicas = description.replicas.map((replica): Replica => {
       const { node } = replica
-      if (!isMeasured(cluster)) return { node, disk: UNKNOWN }
+      if (!isMeasured(cluster, view)) return { node, disk: UNKNOWN }
       const hasLink = primary !== '' && node !== primary
       if (!isReporting(cluster, cluster.nodes.get(node))) {
         // The primary still knows how far the replica is behind.
@@ -105,7 +107,7 @@ export function getStorage(
       const disk = hasFailed ? status('failed', 'failed', resource.message) : replica.disk
       return { ...replica, disk, link: hasLink ? (replica.link ?? UNKNOWN) : undefined }
     })
-    const shared = description.shared && (isMeasured(cluster) ? description.shared : UNKNOWN)
+    const shared = description.shared && (isMeasured(cluster, view) ? description.shared : UNKNOWN)
     return [{ kind, name, path: object?.path ?? '', primary, replicas, shared }]
   })
 }

@@ -25,7 +25,7 @@ interface RecoverProps {
 }
 
 /** Render the button for `hasys recover`. Its dialog shows the diagnosis, and confirms exactly that plan. */
-export function RecoverButton({ cluster, group }: RecoverProps) {
+export function RecoverButton({ cluster, group, optional }: RecoverProps & { optional?: boolean }) {
   const { t } = useI18n()
   const [open, setOpen] = useState(false)
   if (!mayRequestRecovery(cluster) || !getRecoveryNodes(cluster).length) return null
@@ -33,7 +33,7 @@ export function RecoverButton({ cluster, group }: RecoverProps) {
   const title = t('recovery.recoverTitle', { name })
   return (
     <div>
-      <Button color="red" onClick={() => setOpen(true)}>
+      <Button color="red" variant={optional ? 'default' : undefined} onClick={() => setOpen(true)}>
         {t('recovery.recover')}
       </Button>
       {open && (
