@@ -30,7 +30,7 @@ HIDE_DEMO = "section[aria-label='Demo'], section[aria-label='데모'] { display:
 def test_capture_screenshots_for_the_manual(page: Page, language: str) -> None:
     page.set_viewport_size({"width": 1280, "height": 680})
     page.add_style_tag(content=HIDE_DEMO)
-    expect(page.get_by_text("10.77.0.101")).to_be_visible()
+    expect(page.get_by_role("table").get_by_text("10.77.0.101")).to_be_visible()
     page.screenshot(path=SCREENSHOT_DIR / f"overview-{language}.png")
     page.get_by_role("table").get_by_text("web", exact=True).click()
     expect(page.get_by_role("heading", name="web")).to_be_visible()

@@ -7,6 +7,7 @@ import { useMemo } from 'react'
 import { Link, useLocation } from 'wouter'
 import { rpc } from '../api/client'
 import { saveFile } from '../components/history/ExportMenu'
+import { LiveEvents } from '../components/LiveEvents'
 import { ServerRole } from '../components/picture/ServerSummary'
 import { StatusBadge, useStatusText } from '../components/picture/StatusBadge'
 import { type Column, Table } from '../components/Table'
@@ -80,6 +81,7 @@ export default function Monitoring() {
         getRowHref={(row) => groupPath(row.group.cluster.id, row.group.name)}
         empty={t(find ? 'layout.noResults' : 'monitoring.empty')}
       />
+      <LiveEvents />
     </div>
   )
 }

@@ -5,6 +5,7 @@ import { Link } from 'wouter'
 import { Counters } from '../components/Counters'
 import { Deferred } from '../components/Deferred'
 import { Health } from '../components/Health'
+import { LiveEvents } from '../components/LiveEvents'
 import { NodeLoad } from '../components/NodeLoad'
 import { type Column, Table } from '../components/Table'
 import type { Acknowledgement } from '../generated/hasys/manager/v1/manager_pb'
@@ -98,6 +99,7 @@ export default function Overview() {
         rowHeight={narrow ? 52 : 40}
         empty={<EmptyState totalRows={allRows.length} />}
       />
+      <LiveEvents />
     </div>
   )
 }
@@ -247,11 +249,8 @@ function ActiveSince({ row }: { row: GroupRow }) {
         {t('alert.failedOver', { ago: ago(age) || t('alert.justNow') })}
       </span>
     )
-  return (
-    <span className="quiet small wide">
-      {t('overview.since', { time: time(row.details.since ?? row.view.since) })}
-    </span>
-  )
+  const since = time(row.details.since ?? row.view.since)
+  return since && <span className="quiet small wide">{t('overview.since', { time: since })}</span>
 }
 
 /** Show which user has acknowledged the problem. */
