@@ -28,9 +28,10 @@ def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
         if assignment.previous_node != assignment.node and assignment.previous_node in group.seen.may_hold
         else ""
     )
+    stop_waits = _describe_stop_waits(group, waiting_for)
     if not assignment.node:
         return (
-            (Phase.STOPPING, msg("placement.stopping_on", "stopping on {node}", node=waiting_for))
+            (Phase.STOPPING, msg("placement.stopping_on", "stopping on {node}", node=waiting_for) + stop_waits)
             if waiting_for
             else (Phase.STOPPED, assignment.cause)
         )
@@ -42,8 +43,18 @@ def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
             "stopping on {previous}, then starting on {node}",
             previous=waiting_for,
             node=assignment.node,
-        )
+        ) + stop_waits
     return _phase_from_resources(group, moved=moved)
+
+
+def _describe_stop_waits(group: Group, node: str) -> str:
+    """Return what the resources that ``node`` is stopping wait for, as the continuation of a reason, or ""."""
+    waiting = [
+        resource
+        for resource in group.resources
+        if resource.node == node and resource.state is ResourceState.STOPPING and resource.message
+    ]
+    return concat("; ", _describe_resources(waiting)) if waiting else ""
 
 
 def has_stale_reports(group: Group, view: ClusterView) -> bool:
