@@ -279,6 +279,8 @@ class State:
     """Whether the worker serves clone processes. An older one only understands :class:`Freeze`."""
     is_broken: bool = field(default=False, metadata={"omit_empty": True})
     """Whether an idle worker has failed to open its replica, and is not merely still inspecting it."""
+    stop_wait: str = field(default="", metadata={"omit_empty": True})
+    """What a primary that is stopping waits for."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -261,6 +261,25 @@ class Primary:
         self._replicas.checkpoint()
         return self._replicas.reconcile_in_sync_set()
 
+    def describe_stop_wait(self) -> str:
+        """Return what a stop is waiting for, or an empty string if nothing waits."""
+        if not self._is_app_waiting():
+            return ""
+        if missing := self._replicas.missing - {self._handover_node}:
+            return msg(
+                "directory_stop.replica_missing",
+                "waiting until {names} reconnects or the cluster agrees to continue without it",
+                names=", ".join(sorted(missing)),
+            )
+        latest, needed = self.checkpoints.latest.name, [peer.node for peer in self.pending.needed]
+        if not self.pending and not self.checkpoints.is_durable_on(self.replica.node, latest):
+            return msg("directory_stop.local_disk", "waiting for the disk of {node}", node=self.replica.node)
+        behind = [node for node in needed if self.pending or not self.checkpoints.is_durable_on(node, latest)]
+        names = ", ".join(sorted(behind)) or self._handover_node
+        return names and msg(
+            "directory_stop.replica_disk", "waiting for {names} to confirm the last changes", names=names
+        )
+
     def on_disk_progress(self, now: float) -> None:
         """Record that the local disk is busy and completes requests, which restarts the disk timeout."""
         self._disk_progress_at = now
@@ -286,6 +305,8 @@ class Primary:
         is_waiting = bool(self.pending or self._awaiting_log)
         if self.checkpoints.start_next_interval_if_due(now, self.stream.number, self.limits, is_waiting):
             self._replicas.checkpoint()
+        elif (self._on_prepared or self._on_stopped) and self._replicas.is_checkpoint_missed():
+            self._replicas.repeat_checkpoint()
         self.in_sync_set.report_standalone_changes()
         return self._resume_waiting_requests() if self._handover_node else self._replicas.reconcile_in_sync_set()
 

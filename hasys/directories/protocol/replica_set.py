@@ -119,6 +119,8 @@ class ReplicaSet:
         self._is_app_waiting = is_app_waiting
         self._on_required_updated = on_required_updated
         self._settle_log = settle_log
+        self._checkpoint_number = 0
+        """The sequence number of the latest checkpoint."""
         self._last_contact: dict[str, float] = {}
         """The time since which each node has been unreachable."""
         self._bases = ResyncBases(replica.log, self.local_records_since, self.start_batch_checkpoint)
@@ -473,6 +475,7 @@ class ReplicaSet:
 
         self._settle_log()
         self._stream.number += 1
+        self._checkpoint_number = self._stream.number
         return self.checkpoints.open(self.id_generator.max_id(), broadcast)
 
     def start_batch_checkpoint(self) -> Checkpoint:
@@ -484,6 +487,17 @@ class ReplicaSet:
         """Start another checkpoint, because an in-sync replica missed the previous one."""
         if not self.checkpoints.is_syncing:
             self.checkpoint()
+
+    def is_checkpoint_missed(self) -> bool:
+        """Return whether a required replica will never confirm the latest checkpoint, because it has connected since.
+
+        A replica that reconnects as identical needs no resync, so nothing else sends it a checkpoint.
+        """
+        latest = self.checkpoints.latest.name
+        return any(
+            peer.required_from > self._checkpoint_number and not self.checkpoints.is_durable_on(peer.node, latest)
+            for peer in self._pending.needed
+        )
 
     def is_durable(self, name: bytes) -> bool:
         """Return whether the named checkpoint is durable on all in-sync replicas."""

@@ -153,6 +153,11 @@ class PrimaryRole:
         """See :attr:`hasys.directories.control_protocol.State.has_lingering_mount`."""
         return self._is_stopping and any(item.connection.fd >= 0 for item in self._file_systems.values())
 
+    @property
+    def stop_wait(self) -> str:
+        """See :attr:`hasys.directories.control_protocol.State.stop_wait`."""
+        return self._primary.describe_stop_wait() if self.role == Role.ENDING else ""
+
     def _configure_async_replicas(self) -> None:
         remote = {node for node, peer in self.settings.peers.items() if peer.far}
         for node in remote - self._spools.keys():

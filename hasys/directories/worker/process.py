@@ -287,6 +287,7 @@ class Worker:
             primary.write_back,
             is_flushing=primary.is_flushing,
             has_lingering_mount=primary.has_lingering_mount,
+            stop_wait=primary.stop_wait,
         )
 
     # ------------------------------------------------------------ replica

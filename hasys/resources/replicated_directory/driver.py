@@ -7,6 +7,7 @@ records which replicas are in sync (hasys/model/in_sync_set.py), and the group m
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -37,7 +38,9 @@ class WorkerHandle(Protocol):
 
     async def prepare_handover(self) -> None: ...
 
-    async def close(self, name: str, *, force: bool, on_progress: Callable[[str], None]) -> None: ...
+    async def close(
+        self, name: str, *, force: bool, on_progress: Callable[[str], None], on_wait: Callable[[str], None]
+    ) -> None: ...
 
 
 class RestoreGate(Protocol):
@@ -182,5 +185,6 @@ class ReplicatedDirectoryDriver(Driver):
     async def stop(self, *, force: bool) -> None:
         if self._gate is not None:
             await self._gate.interrupt()
-        await self._worker.close(self.context.instance.name, force=force, on_progress=self.report_progress)
+        name, on_wait = self.context.instance.name, partial(self.set_state, State.STOPPING)
+        await self._worker.close(name, force=force, on_progress=self.report_progress, on_wait=on_wait)
         self._paths.delete_record()

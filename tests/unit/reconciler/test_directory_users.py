@@ -69,7 +69,7 @@ class FakeWorker:
         await self.died.wait()
         return "the worker has ended"
 
-    async def close(self, name: str, *, force: bool, on_progress: object) -> None:
+    async def close(self, name: str, *, force: bool, on_progress: object, on_wait: object) -> None:
         self.mounted = False
         self._agent.log.append("unmount")
 

@@ -226,6 +226,27 @@ async def test_slow_replica_extends_a_stop_only_if_the_group_moves_there(monkeyp
     assert has_message(reports[-1], "agent_directory.replica_writing", node="n2")
 
 
+async def test_stop_names_what_it_waits_for_and_gets_no_more_time_for_that(monkeypatch, supervisor):
+    began, reports, waits = anyio.current_time(), [], []
+    monkeypatch.setattr(DiskProbe, "__call__", AsyncMock(return_value=""))
+    supervisor._context.base_cgroup = Cgroup(Path("unused"))
+    supervisor._kill_worker = supervisor._release_directories = AsyncMock()
+    supervisor.state = control_protocol.State(Role.ENDING, stop_wait="waiting for n2")
+    await supervisor.close("files", force=False, on_progress=reports.append, on_wait=waits.append)
+    assert anyio.current_time() - began == pytest.approx(worker_supervisor.STOP_TIMEOUT_SECONDS, abs=3)
+    assert (reports, set(waits)) == ([], {"waiting for n2"})
+
+
+async def test_stop_does_not_wait_for_a_start_that_waits_for_the_other_node(supervisor):
+    began = anyio.current_time()
+    supervisor._context.base_cgroup = Cgroup(Path("unused"))
+    supervisor._kill_worker, supervisor._release_directories = AsyncMock(), AsyncMock()
+    supervisor.state, supervisor._requests.wait_reason = control_protocol.State(Role.BEGINNING), "waiting for n2"
+    await supervisor.close("files", force=False)
+    assert anyio.current_time() == pytest.approx(began, abs=1)
+    supervisor._kill_worker.assert_awaited_once()
+
+
 async def test_worker_is_promoted_after_a_spec_change_has_canceled_the_first_order(supervisor):
     with anyio.CancelScope() as scope:
         scope.cancel()

@@ -39,7 +39,7 @@ class FakeWorkerHandle:
             await anyio.lowlevel.checkpoint()
         return "its disk failed"
 
-    async def close(self, name: str, *, force: bool, on_progress: object) -> None:
+    async def close(self, name: str, *, force: bool, on_progress: object, on_wait: object) -> None:
         await anyio.lowlevel.checkpoint()
 
 

@@ -628,9 +628,17 @@ class WorkerSupervisor:
             while is_requested and self.state is not None and self.state.is_flushing and not self._end_reason:
                 await self._change_event.wait()
 
-    async def close(self, name: str, *, force: bool, on_progress: Callable[[str], None] = lambda _: None) -> None:
+    async def close(
+        self,
+        name: str,
+        *,
+        force: bool,
+        on_progress: Callable[[str], None] = lambda _: None,
+        on_wait: Callable[[str], None] = lambda _: None,
+    ) -> None:
         """Release the directory of the resource ``name``, and stop the worker when the last one is released.
 
+        ``on_wait`` receives what the stop waits for while it makes no progress.
         Raises ``TemporaryError`` with the names of the processes that still use a directory.
         """
         self._users.discard(name)
@@ -641,7 +649,8 @@ class WorkerSupervisor:
             with anyio.move_on_after(RETRY_SECONDS):
                 while self._connection is None and Cgroup(self.cgroup).is_alive():
                     await self._change_event.wait()
-            async with Deadline(STOP_TIMEOUT_SECONDS, self._create_stop_probe(on_progress), on_progress) as deadline:
+            probe = self._create_stop_probe(on_progress, on_wait)
+            async with Deadline(STOP_TIMEOUT_SECONDS, probe, on_progress) as deadline:
                 await self._stop_gracefully(deadline)
         await self.suspend_supervision()
         await self._kill_worker()
@@ -649,7 +658,7 @@ class WorkerSupervisor:
         if not self.directories():
             await self._release_directories()
 
-    def _create_stop_probe(self, on_progress: Callable[[str], None]) -> ProgressProbe:
+    def _create_stop_probe(self, on_progress: Callable[[str], None], on_wait: Callable[[str], None]) -> ProgressProbe:
         """Return a probe for the final checkpoint or batch, on this node and on the one to which the group moves.
 
         Resyncs, verifications and the requests of programs do not count, because they would hide a stop that hangs.
@@ -668,6 +677,7 @@ class WorkerSupervisor:
             earlier, verifications = verifications, [node.verification for node in nodes if node.verification]
             if verifications != earlier or any(node.joining for node in nodes):
                 progress = ""
+            wait = self.state.stop_wait
             for name, node in self.state.nodes.items():
                 if node.progress > counters.get(name, 0):
                     counters[name] = node.progress
@@ -676,6 +686,9 @@ class WorkerSupervisor:
                         progress = text
                     elif node.in_step:
                         on_progress(text)
+                        wait = ""
+            if wait and not progress:
+                on_wait(wait)
             return progress
 
         return probe
@@ -689,6 +702,8 @@ class WorkerSupervisor:
         """Ask the worker to stop and wait for it, killing the processes that keep its mounts busy for too long."""
         started_at, paths = anyio.current_time(), sorted(self._paths)
         while self._connection is not None and deadline.remaining > 0:
+            if self.state is not None and self.state.role == Role.BEGINNING and self._requests.wait_reason:
+                break  # The start waits for the other node. Nothing was mounted, so there is nothing to flush.
             if self._scope is not None and self.state is not None and self.state.role != Role.ENDING:
                 await self._request_stop(self._connection)
             with anyio.move_on_after(0.2):
