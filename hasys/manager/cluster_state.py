@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.adoption_view import is_with_other_manager
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
@@ -200,7 +201,8 @@ class ClusterState:
                 # a restarted watch repeats all events
                 if (position := event_position(change.object.event)) > self._last_event:
                     self._last_event = position
-                    self._events.append((self._increment_revision(), change.object.event))
+                    if not is_internal(change.object.event):
+                        self._events.append((self._increment_revision(), change.object.event))
                     self._last_failovers.observe(change.object.event)
                 continue
             if change.type == api.WatchResponse.DELETED:

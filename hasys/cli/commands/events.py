@@ -15,6 +15,7 @@ from rich.text import Text
 
 from hasys.api.schema.event_filter import EVENT_TYPES, compile_filter
 from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.json_output import event_json
 from hasys.api.schema.kinds import metadata, wrap
 from hasys.api.schema.prose_fields import get_prose
@@ -201,7 +202,7 @@ class _EventQuery:
         return compile_filter(self.event_filter)
 
     def matches(self, event: pb.Event) -> bool:
-        if event.internal and self.hides_internal:
+        if is_internal(event) and self.hides_internal:
             return False
         return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
@@ -290,6 +291,7 @@ async def _show_history(
     cluster: ClusterClient, group: str, limit: int, output: str, svg: Path | None, time_formatter: TimeFormatter
 ) -> None:
     operations = [o.operation for o in (await cluster.list("Operation", group)).objects]
+    operations = [operation for operation in operations if output == "json" or not is_internal(operation.spec)]
     events = [o.event for o in (await cluster.list("Event", group)).objects]
     changes = [event for event in events if event.reason in _HISTORY_REASONS]
     await _require_known_group(cluster, group, [*operations, *changes])

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of, unwrap
 from hasys.api.schema.manifest import to_json, to_yaml
 from hasys.api.schema.prose_fields import replace_prose
@@ -238,7 +239,7 @@ async def _describe_object(cluster: ClusterClient, obj: pb.Object, time_formatte
     print_wrapped(to_yaml(_translated_copy(obj), standard=True))
     ref = ref_of(obj)
     response = await cluster.list("Event", ref.name if ref.kind == "Group" else ref.group)
-    events = [o.event for o in response.objects if is_event_about(o.event, ref)]
+    events = [o.event for o in response.objects if is_event_about(o.event, ref) and not is_internal(o.event)]
     if ref.kind == "Node":
         await _describe_processes(cluster, ref.name)
     events.sort(key=lambda event: event.metadata.resource_version)

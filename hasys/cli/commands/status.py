@@ -12,6 +12,7 @@ from rich.console import RenderableType
 from rich.live import Live
 from rich.text import Text
 
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.json_output import status_json
 from hasys.api.schema.unfinished_commands import describe_record
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
@@ -26,6 +27,8 @@ from hasys.portable import IS_WINDOWS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
+_EVENTS_READ = 100
+"""More than are shown, because one command can leave dozens of internal events."""
 _EVENTS_SHOWN = 8
 
 _STALE_AFTER_SECONDS = 2.5
@@ -221,6 +224,7 @@ async def _run_live_view(cluster: ClusterClient, group: str) -> None:
 
 async def _latest_events(cluster: ClusterClient, group: str) -> list[pb.Event]:
     with suppress(HasysError):
-        response = await cluster.list("Event", group, limit=_EVENTS_SHOWN)
-        return sorted((o.event for o in response.objects), key=lambda e: e.metadata.resource_version)
+        response = await cluster.list("Event", group, limit=_EVENTS_READ)
+        events = (o.event for o in response.objects if not is_internal(o.event))
+        return sorted(events, key=lambda e: e.metadata.resource_version)[-_EVENTS_SHOWN:]
     return []

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.output.cluster_status_tables import (
@@ -72,7 +73,7 @@ class ClusterSnapshot:
                 event = change.object.event
                 if is_deleted:
                     events.pop(event.metadata.name, None)
-                else:
+                elif not is_internal(event):
                     events[event.metadata.name] = event
             elif is_deleted:
                 objects.pop(ref_of(change.object), None)

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 import sqlalchemy as sa
 
+from hasys.api.schema.internal_commands import is_internal
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
 from hasys.manager.history import event_selection
@@ -32,6 +33,8 @@ SEVERITIES = tuple(Severity)
 MATCH_ALL = SearchQuery()
 _EVENT_NAME = re.compile(r"[em][0-9]{1,18}", re.ASCII)
 _IS_FROM_CLUSTER = EVENTS.c.number >= 0
+_INTERNAL_GRADE, _INTERNAL_TERM = -1, field_term("reason", "InternalCommand")
+"""An internal event is stored with no severity and only this term, so that no other search finds or counts it."""
 _BATCH_SIZE = 1_000
 """The maximum number of events in one SQL statement."""
 _MAX_PREFIX_EXPANSIONS = 50
@@ -278,15 +281,18 @@ def _insert_events(
         if follows and event_selection.is_excluded(selection, cluster, event):  # the event after a gap must mark it
             event_selection.record_omitted(connection, cluster, number, _recorded_micros(event))
             continue
-        terms[event_id] = event_index_terms(cluster, event)
+        gap = None if follows or number < 0 else _history_complete_until(connection, cluster, event_id)
+        grade = SEVERITIES.index(Severity(event.type)) if event.type in SEVERITIES else 0
+        is_hidden = is_internal(event) and gap is None
+        terms[event_id] = [_INTERNAL_TERM] if is_hidden else event_index_terms(cluster, event)
         rows.append(
             {
                 "id": event_id,
                 "cluster": cluster,
                 "number": number,
                 "recorded": _recorded_micros(event),
-                "grade": SEVERITIES.index(Severity(event.type)) if event.type in SEVERITIES else 0,
-                "gap": None if follows or number < 0 else _history_complete_until(connection, cluster, event_id),
+                "grade": _INTERNAL_GRADE if is_hidden else grade,
+                "gap": gap,
                 "event": event.SerializeToString(),
                 "story": group_of_lifecycle_event(event),
             }
@@ -365,7 +371,7 @@ def _select_ids(
     column: sa.ColumnElement[int]
     if search == MATCH_ALL:
         column = EVENTS.c.id
-        query = sa.select(column)
+        query = sa.select(column).where(EVENTS.c.grade != _INTERNAL_GRADE)
     else:
         column = EVENT_TERMS.c.rowid
         query = sa.select(column).where(_match_clause(connection, _expand_prefixes(connection, search)))

@@ -126,8 +126,6 @@ class IncidentAggregator:
         self.last = now
         incident.events.append(event)
         incident.events[-1].ClearField("before")  # a manifest is too large for any message
-        if event.internal:  # an older leader records the negative answer to a command's own probe as a warning
-            incident.events[-1].type = str(Severity.NORMAL)
         if len(incident.events) > MAX_EVENTS:
             _drop_least_important_event(incident)
         incident.late = incident.late or age > LATE_SECONDS

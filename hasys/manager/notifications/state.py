@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 import sqlalchemy as sa
 
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.database import Database
 from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SETTINGS, SILENCES
@@ -16,6 +17,7 @@ from hasys.manager.notifications.contacts import SecretCipher, use_mail_server, 
 from hasys.manager.notifications.incidents import IncidentAggregator, event_subject, severity_rank
 from hasys.manager.notifications.message_format import MessageFormatter
 from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
+from hasys.manager.notifications.planned_work import update_work
 from hasys.manager.notifications.state_writer import StateWriter
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
@@ -222,6 +224,10 @@ class NotificationState:
         group, node = event_subject(event)
         aggregator = self.ensure_aggregator(cluster, group, node)
         aggregator.incident.cluster_name = cluster_name
+        if is_internal(event):  # Nobody is told, but the step explains the warnings that follow it.
+            update_work(aggregator.work, event, now)
+            self.save_aggregator(aggregator)
+            return
         # An expected problem is Normal only in messages. It was forwarded with its own severity.
         ended = [
             aggregator.deferred[key].type if key in aggregator.deferred else aggregator.troubles[key]

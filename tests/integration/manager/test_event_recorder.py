@@ -157,6 +157,15 @@ def test_restarted_watch_sends_no_duplicate_events_to_browser() -> None:
     assert [item.metadata.name for item in update.events] == ["e3"]
 
 
+def test_browser_gets_no_internal_commands_but_the_history_does() -> None:
+    state, step = ClusterState(), event(2)
+    step.internal = True
+    assert len(state.apply_object_changes(_watch_response(event(1), step).changes)) == 2
+    update = state.take_unsent_changes(SentRevisions(), lambda _: True)
+    assert update is not None
+    assert [item.metadata.name for item in update.events] == ["e1"]
+
+
 def _watch_response(*events: pb.Event) -> api.WatchResponse:
     changes = [api.Change(type=api.WatchResponse.ADDED, object=pb.Object(event=item)) for item in events]
     return api.WatchResponse(changes=changes, resource_version=5)

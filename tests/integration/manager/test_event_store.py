@@ -54,6 +54,20 @@ async def test_missing_numbers_are_recorded_as_gap_since_watermark(events: Event
     assert await events.gaps("a", ALL_TIME) == [((T0 + 50) * 10**6, (T0 + 100) * 10**6)]
 
 
+async def test_internal_commands_are_stored_but_found_only_on_request(events: EventStore) -> None:
+    batch = [event(number, at=number) for number in (1, 2, 3, 4, 9)]
+    for index in (0, 2, 4):
+        batch[index].internal = True
+    await events.add("a", batch[:4])
+    await events.add("a", batch[4:])
+    for query in ("", "cluster:a", "-node:n9"):
+        assert await search_names(events, query) == ["e9", "e4", "e2"], "the event after a gap marks it"
+        counts = await events.histogram(parse_query(query, lambda name: [name]), TimeSpan(0, 2**61), 2**61)
+        assert sum(sum(buckets.values()) for buckets in counts.values()) == 3
+    assert await search_names(events, "reason:InternalCommand") == ["e3", "e1"]
+    assert len(await events.gaps("a", ALL_TIME)) == 1
+
+
 async def test_gap_is_closed_when_missing_events_arrive(events: EventStore) -> None:
     await events.add("a", [event(1, at=1)])
     await events.add("a", [event(4, at=4)])

@@ -14,6 +14,7 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
+from hasys.api.schema.internal_commands import AUDITED_STEPS
 from hasys.api.schema.node_steps import group_steps, job_steps, postgresql_steps, service_steps, volume_steps
 from hasys.api.schema.node_steps.base import STEPS, CheckFailed, parse_command
 from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE
@@ -105,6 +106,10 @@ def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr("hasys.node.config_discovery.load_local_config", lambda: Mock(path=tmp_path / "node.yaml"))
     return node
+
+
+def test_every_audited_step_is_declared() -> None:
+    assert set(AUDITED_STEPS) <= {" ".join(step.prefix[1:]) for step in STEPS if step.is_internal}
 
 
 async def test_every_step_has_a_handler(node: Any) -> None:

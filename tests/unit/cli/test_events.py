@@ -103,3 +103,21 @@ def test_internal_requests_of_commands_are_listed_only_on_request(
     output = hasys("events", *args).output
     assert "cable 3" in output
     assert ("agent-request" in output) == shows_requests
+
+
+@pytest.mark.parametrize(
+    ("command", "is_step", "is_listed"),
+    [
+        ("df -h", False, True),
+        ("stat -f /srv", True, False),
+        ("hasys postgresql agent-request db main list-settings", True, False),
+        ("hasys postgresql agent-request db main change-settings work_mem=1GB", True, True),
+    ],
+)
+def test_history_lists_what_a_person_has_run_but_no_internal_command(
+    hasys: Run, cluster_with_events: FakeCluster, command: str, is_step: bool, is_listed: bool
+) -> None:
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, command=command.split(), internal=is_step, actor="kim")
+    cluster_with_events.put(pb.Operation(metadata={"name": "run-1"}, spec=spec))
+    assert ("kim" in hasys("events", "--history").output) == is_listed
+    assert "run-1" in hasys("events", "--history", "-o", "json").output

@@ -322,6 +322,19 @@ async def test_syslog_contact_receives_all_events_during_silence(world: Notifica
     assert [item.reason for item in message.incidents[0].events][-1] == "ObjectChanged"
 
 
+async def test_contacts_get_the_commands_of_people_but_no_internal_ones(world: NotificationHarness) -> None:
+    log = pb.Contact(id="log", name="log", language="en", syslog=pb.Syslog(server="192.0.2.9", protocol="udp"))
+    world.store.put_contact(log)
+    world.store.put_rule(pb.Rule(id="r2", contacts=list(world.store.contacts), grade="Normal"))
+    step, command = (event("OperationFailed", world.now, operation=name, cause="failed") for name in ("run-1", "run-2"))
+    step.internal = True
+    await world.publish(step, command)
+    await world.advance(60)
+    assert {contact for contact, _ in world.sent} == world.store.contacts.keys()
+    sent = {item.message for _, message in world.sent for incident in message.incidents for item in incident.events}
+    assert sent == {command.message}
+
+
 async def test_hung_database_does_not_delay_alerts(world: NotificationHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     unblocked, transact = asyncio.Event(), world.database.transact
 
