@@ -108,7 +108,31 @@ class CloneDetector:
             if claim.address in self._peers or (not leased and any(claim.address == a.address for a in addresses))
         }
         self._holder.contested = frozenset(contested)
-        self._state.problems["duplicate"] = _describe_address_conflict(contested) or ("" if leased else network_problem)
+        conflict = self._describe_address_conflict(contested)
+        self._state.problems["duplicate"] = conflict or ("" if leased else network_problem)
+
+    def _describe_address_conflict(self, contested: Mapping[str, AddressClaim]) -> str:
+        """Suspect a clone only if this node's own address is taken. The peer has the group's after every failover."""
+        if not contested:
+            return ""
+        group = min(contested)
+        if own := next((claim for claim in self._recent_address_claims() if claim.address in self._peers), None):
+            return msg(
+                "guard.clone_detected",
+                "{group} is not started because machine {mac} answers for {address}; if one of the two machines is "
+                "a clone, power off the clone",
+                group=group,
+                mac=own.mac,
+                address=own.address,
+            )
+        return msg(
+            "guard.group_address_answered",
+            "{group} is not started here because machine {mac} answers for {address}, which is normal if the other "
+            "node has taken the group over",
+            group=group,
+            mac=contested[group].mac,
+            address=contested[group].address,
+        )
 
     def _track_cut_off_groups(
         self, waiting: Mapping[str, list[Address]], faults: Collection[InterfaceFault], now: float
@@ -189,18 +213,4 @@ def _describe_wait_for_leader(group: str) -> str:
         "{group} is not started because another node may run it unseen: a member answers, but no leader does; repair "
         "the store of this node, or power the other members off",
         group=group,
-    )
-
-
-def _describe_address_conflict(contested: Mapping[str, AddressClaim]) -> str:
-    if not contested:
-        return ""
-    claim = contested[min(contested)]
-    return msg(
-        "guard.clone_detected",
-        "{group} is not started because machine {mac} answers for {address}; if one of the two machines is "
-        "a clone, power off the clone",
-        group=min(contested),
-        mac=claim.mac,
-        address=claim.address,
     )

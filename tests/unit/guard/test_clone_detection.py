@@ -57,6 +57,15 @@ def test_group_waits_until_duplicate_machine_is_gone(address: str, policy: str) 
     assert node.guard.health().armed
 
 
+@pytest.mark.parametrize("answered", [(OWN,), (OWN, IP.address), (IP.address,)])
+def test_only_an_answer_for_the_own_address_is_called_a_clone(answered: tuple[str, ...]) -> None:
+    """The peer answers for the group's address whenever an Active returns after a failover."""
+    node = BootedNode(*answered)
+    node.advance_isolated(WAIT_SECONDS)
+    assert not node.is_serving
+    assert has_message(node.guard.health().message, "guard.clone_detected") == (OWN in answered)
+
+
 NO_CARRIER = InterfaceFault("eth0", FaultLevel.LINK, "no carrier")
 NO_GATEWAY = InterfaceFault("eth0", FaultLevel.SILENT, "no response", ("n2",), gateway=True)
 
