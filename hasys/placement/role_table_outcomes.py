@@ -141,7 +141,10 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
     builder.set_group_assignment(
         name,
         group.assignment.move_to(
-            node, msg("placement.was_unassigned", "it was not running on any node"), operation=operation, revoke=False
+            node,
+            msg("placement.was_unassigned", "it was assigned to the best available node"),
+            operation=operation,
+            revoke=False,
         ),
     )
     cause = (
