@@ -16,6 +16,7 @@ from hasys.manager.history.event_store import StoredEvent
 from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.translation import translate_text
 from hasys.model.coded_messages import msg
+from hasys.model.terms import standard_term
 
 MEDIA_TYPES = {
     "csv": "text/csv; charset=utf-8",
@@ -33,12 +34,19 @@ _HEADERS = (
     msg("event_export.actor", "Who"),
 )
 """The headers of the columns after the time. Programs read them, so they never change."""
+_READABLE_HEADERS = (
+    msg("event_export.readable_severity", "Severity"),
+    msg("event_export.readable_reason", "Reason"),
+    msg("event_export.readable_actor", "User"),
+)
+_HIDDEN_COLUMNS = (1, 5, 8)
+"""A workbook hides these columns, which programs read by the API's names, and repeats them in standard terms."""
 _SEVERITIES = {
     "Normal": msg("event_export.normal", "Normal"),
     "Warning": msg("event_export.warning", "Warning"),
     "Critical": msg("event_export.critical", "Critical"),
 }
-_COLUMN_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20)
+_COLUMN_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20, 10, 26, 20)
 _FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
 """A spreadsheet evaluates a CSV cell that starts with one of these. The last four are the full-width forms."""
 
@@ -56,7 +64,16 @@ def export_events(
         ).encode()
     time_header = msg("event_export.time", "Time ({zone})", zone=zone)
     headers = [translate_text(header, language) for header in (time_header, *_HEADERS)]
-    return (_to_csv if file_format == "csv" else _to_xlsx)(headers, _table_rows(events, cluster_name, zone, language))
+    rows = _table_rows(events, cluster_name, zone, language)
+    if file_format == "csv":
+        return _to_csv(headers, rows)
+    headers += [translate_text(header, language) for header in _READABLE_HEADERS]
+    return _to_xlsx(headers, ((time, _add_readable_cells(cells)) for time, cells in rows))
+
+
+def _add_readable_cells(cells: Sequence[str]) -> Sequence[str]:
+    severity, reason, actor = (cells[column - 1] for column in _HIDDEN_COLUMNS)  # The time is not among the cells.
+    return *cells, severity, standard_term(reason), actor
 
 
 def export_table(file_format: str, headers: Sequence[str], rows: Sequence[Sequence[str | float]]) -> bytes:
@@ -119,7 +136,7 @@ def _to_xlsx(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str
         )
         worksheet.freeze_panes(1, 0)
         for column, (header, width) in enumerate(zip(headers, _COLUMN_WIDTHS, strict=True)):
-            worksheet.set_column(column, column, width)
+            worksheet.set_column(column, column, width, None, {"hidden": column in _HIDDEN_COLUMNS})
             worksheet.write_string(0, column, header, bold)
         row = 0
         for row, (time, cells) in enumerate(rows, start=1):

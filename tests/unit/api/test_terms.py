@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import io
+import re
+import zipfile
 from datetime import UTC
 from pathlib import Path
 
@@ -100,3 +103,13 @@ def test_export_keeps_the_headers_and_reasons_that_programs_read() -> None:
     )
     header, row = (line.split(",") for line in data.decode("utf-8-sig").splitlines())
     assert (header[1], header[-1], row[5]) == ("Grade", "Who", "OathSworn")
+
+
+def test_workbook_shows_standard_terms_and_hides_the_columns_that_programs_read() -> None:
+    events = [StoredEvent(1, "a", pb.Event(type="Normal", reason="PartnerJoined"), None)]
+    with zipfile.ZipFile(io.BytesIO(export_events("xlsx", events, str, UTC, "en"))) as workbook:
+        sheet = workbook.read("xl/worksheets/sheet1.xml").decode()
+    hidden = {"ABCDEFGHIJKL"[int(number) - 1] for number in re.findall(r'<col min="(\d+)"[^>]*hidden="1"', sheet)}
+    cells = re.findall(r'<c r="([A-L])\d+"[^>]*><is><t>([^<]+)', sheet)
+    assert {text for column, text in cells if column in hidden} == {"Grade", "Event", "Who", "Normal", "PartnerJoined"}
+    assert {text for column, text in cells if column not in hidden} >= {"Severity", "User", "SyncReplicaAdded"}
