@@ -14,7 +14,7 @@ from functools import cache, cached_property
 from gettext import GNUTranslations
 from pathlib import Path
 
-from hasys.model.coded_messages import PROGRAM_OUTPUT, CodedText
+from hasys.model.coded_messages import PROGRAM_OUTPUT, CodedText, msg
 from hasys.model.terms import standard_term
 from hasys.util.i18n_english_text_matching import TemplateMatcher
 
@@ -64,11 +64,22 @@ class Catalog:
             name: self.translate(value) if isinstance(value, CodedText) or name in TRANSLATED_ARGUMENTS else value
             for name, value in text.arguments.items()
         }
+        if "actor" in arguments:
+            arguments["actor"] = self._translate_actor(arguments["actor"])
         translation = self._translations.get(text.code)
         if translation is None or not arguments.keys() >= set(PLACEHOLDER.findall(translation)):
             # Another version of hasys wrote the message.
             return "".join(arguments[name] if name else piece for name, piece in text.pieces)
         return PLACEHOLDER.sub(lambda placeholder: arguments[placeholder[1]], translation)
+
+    def _translate_actor(self, actor: str) -> str:
+        """Translate the word that joins a user and a web manager. The API keeps it, because programs match actors."""
+        user, _, rest = actor.rpartition(" via ")
+        if not user:
+            return actor
+        manager, comma, approval = rest.partition(",")
+        joined = self.translate(msg("actor.via_manager", "{user} via {manager}", user=user, manager=manager))
+        return f"{joined}{comma}{approval}"
 
     def translate_label(self, text: str) -> str:
         """Return the translation of exactly this label, or else the text. No part of it is translated alone."""

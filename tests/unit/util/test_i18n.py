@@ -21,6 +21,14 @@ def test_wording_of_another_version_is_translated_by_its_code():
     assert CATALOG.translate(msg("test.lost", "lost contact with {node}", node="n1")) == "n1 노드 응답 없음"
 
 
+def test_user_of_a_web_manager_is_named_in_korean():
+    def translate(actor):
+        return korean_catalog().translate(msg("placement.cancelled_by", "cancelled by {actor}", actor=actor))
+
+    assert translate("kim via office").endswith(": kim(office 경유)")
+    assert translate("admin").endswith(": admin")
+
+
 def test_nested_and_joined_messages_are_translated():
     lost = [msg("test.lost", "node {node} is lost", node=node) for node in ("n1", "n2")]
     text = msg("test.failed", "{count} group{en_s} failed: {cause}", count=2, en_s="s", cause=join_texts("; ", lost))

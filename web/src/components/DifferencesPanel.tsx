@@ -113,7 +113,7 @@ interface DifferenceRowProps {
 }
 
 function DifferenceRow({ cluster, group, item, allowed }: DifferenceRowProps) {
-  const { t, time } = useI18n()
+  const { t, time, translateActor } = useI18n()
   const queryClient = useQueryClient()
   // The fingerprint is kept from the moment of the click, so that a later change is not accepted unseen.
   const [reviewed, setReviewed] = useState('')
@@ -139,7 +139,10 @@ function DifferenceRow({ cluster, group, item, allowed }: DifferenceRowProps) {
         <p>{item.message}</p>
         {item.acceptance && (
           <p className="quiet">
-            {t('differences.acceptedBy', { actor: item.acceptance.actor, when: time(item.acceptance.time) })}{' '}
+            {t('differences.acceptedBy', {
+              actor: translateActor(item.acceptance.actor),
+              when: time(item.acceptance.time),
+            })}{' '}
             {item.acceptance.reason}
           </p>
         )}

@@ -22,7 +22,7 @@ export function RecentOperations({
   group?: string
   unreachable: boolean
 }) {
-  const { t, translateLabel, time, fullTime } = useI18n()
+  const { t, translateActor, translateLabel, time, fullTime } = useI18n()
   const latest = cluster.events.findLast((event) => event.reason.startsWith('Operation'))?.metadata?.name
   const operations = useQuery({
     queryKey: ['requests', cluster.id, group, latest],
@@ -44,7 +44,7 @@ export function RecentOperations({
             <HealthIcon condition={CONDITIONS[status?.state ?? ''] ?? 'stopped'} size={16} />
             <time title={fullTime(metadata?.created)}>{time(metadata?.created)}</time>
             <span>
-              <b>{spec?.actor}</b>{' '}
+              <b>{translateActor(spec?.actor)}</b>{' '}
               {[t(`operations.${Type[spec?.type ?? 0]}`), spec?.group, spec?.node, spec?.step]
                 .filter(Boolean)
                 .join(' · ')}

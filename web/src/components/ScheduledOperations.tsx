@@ -17,7 +17,7 @@ export function ScheduledOperations({
   view: GroupView
   allowed: boolean
 }) {
-  const { t, time, fullTime } = useI18n()
+  const { t, translateActor, time, fullTime } = useI18n()
   const cancel = useMutation({
     mutationFn: (cancels: string) =>
       rpc(
@@ -45,7 +45,9 @@ export function ScheduledOperations({
               time: time(scheduled.at),
               node: scheduled.node,
             })}{' '}
-            <span className="quiet">{[scheduled.actor, scheduled.reason].filter(Boolean).join(': ')}</span>
+            <span className="quiet">
+              {[translateActor(scheduled.actor), scheduled.reason].filter(Boolean).join(': ')}
+            </span>
           </span>
           {allowed && (
             <Button

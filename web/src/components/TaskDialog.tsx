@@ -16,7 +16,7 @@ const EXPLAINED_STATES = ['Interrupted', 'Expired']
 
 /** Show a task: the command that approves it, its output, its result and its files. */
 export default function TaskDialog({ cluster, task, error }: ShownTask) {
-  const { t, bytes } = useI18n()
+  const { t, bytes, translateActor } = useI18n()
   const close = () => showTask(cluster, undefined)
   const cancel = useMutation({
     mutationFn: () => rpc(Tasks.method.cancel, { node: task.node, id: task.id }, cluster),
@@ -40,7 +40,9 @@ export default function TaskDialog({ cluster, task, error }: ShownTask) {
         <div className="row" role="status">
           <TaskState state={task.state} />
           {!isFinished(task) && <Loader size={14} aria-hidden />}
-          <span className="quiet small">{t('tasks.where', { node: task.node, actor: task.actor })}</span>
+          <span className="quiet small">
+            {t('tasks.where', { node: task.node, actor: translateActor(task.actor) })}
+          </span>
         </div>
         {isWaiting && (
           <div>

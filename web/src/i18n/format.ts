@@ -93,6 +93,9 @@ export function useI18n() {
       t,
       language,
       translateLabel: (label: string) => translateLabel(label, language),
+      /** Translate the word that joins a user and a web manager, as in `kim via office`. */
+      translateActor: (actor = '') =>
+        actor.replace(/^(.+) via ([^\s,]+)/, (_, user, manager) => t('common.actorVia', { user, manager })),
       ...getFormatter(language, timeZone),
     }),
     [t, language, timeZone],

@@ -123,7 +123,7 @@ function GroupFilter({ value, onChange }: { value: string; onChange: (value: str
 }
 
 function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
-  const { t, time, fullTime } = useI18n()
+  const { t, time, fullTime, translateActor } = useI18n()
   const [open, setOpen] = useState(false)
   const clusters = useSnapshot().clusters
   const moved = move.source && move.source !== move.target
@@ -145,7 +145,9 @@ function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
         </div>
         <div className={classes.cause}>
           {move.cause}
-          {!/^(controller|)$/.test(move.actor) && <div className="quiet small">{move.actor}</div>}
+          {!/^(controller|)$/.test(move.actor) && (
+            <div className="quiet small">{translateActor(move.actor)}</div>
+          )}
         </div>
         <OutageCell move={move} />
         <button

@@ -20,7 +20,7 @@ interface Row {
 
 /** List the tasks of all nodes. Each node keeps its own, so those of an unreachable node are missing. */
 export default function Tasks() {
-  const { t, time, fullTime } = useI18n()
+  const { t, time, fullTime, translateActor } = useI18n()
   const clusters = [...useSnapshot().clusters.values()].filter(({ role }) => role && role !== 'Viewer')
   const sources = clusters.flatMap((cluster) =>
     [...cluster.nodes.values()]
@@ -69,7 +69,12 @@ export default function Tasks() {
       minViewport: 600,
       cell: ({ task }) => <time title={fullTime(task.created)}>{time(task.created)}</time>,
     },
-    { id: 'actor', header: t('tasks.actor'), minViewport: 900, cell: ({ task }) => task.actor },
+    {
+      id: 'actor',
+      header: t('tasks.actor'),
+      minViewport: 900,
+      cell: ({ task }) => translateActor(task.actor),
+    },
     {
       id: 'node',
       header: t('tasks.node'),

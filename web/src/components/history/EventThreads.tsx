@@ -84,7 +84,7 @@ function EventRow({
   onFilter: FilterHandler
   children?: ReactNode
 }) {
-  const { t, time, fullTime } = useI18n()
+  const { t, time, fullTime, translateActor } = useI18n()
   const clusters = useSnapshot().clusters
   const event = entry.event
   if (!event) return null
@@ -95,7 +95,11 @@ function EventRow({
     ['cluster', clusters.size > 1 ? entry.cluster : undefined, clusters.get(entry.cluster)?.name],
     ['group', group],
     ['node', event.node],
-    ['user', /^(controller|agent\/.*|)$/.test(event.actor) ? undefined : event.actor],
+    [
+      'user',
+      /^(controller|agent\/.*|)$/.test(event.actor) ? undefined : event.actor,
+      translateActor(event.actor),
+    ],
   ]
   return (
     <div className={classes.line} data-health={health} data-grade={event.type}>
