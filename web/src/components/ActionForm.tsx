@@ -14,12 +14,14 @@ import {
   setRiskAccepted,
   toArguments,
 } from '../state/actions'
+import { displayName } from '../state/displayName'
 import { chooseCommandNode } from '../state/recovery'
 import { getGroupViews } from '../state/servers'
 import type { Cluster } from '../state/snapshot'
 import { useTasks } from '../state/tasks'
 import { parseLocalTime, useTimeZone } from '../state/timeZone'
 import classes from './ActionForm.module.css'
+import { GroupName } from './GroupName'
 import { reportFailure } from './recovery/reportFailure'
 
 interface ActionFormProps {
@@ -66,6 +68,8 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
     onSuccess: (operation) => onStarted(operation.metadata?.name ?? ''),
   })
   const subject = getActionSubject(action)
+  const isGroup = Boolean(action.targetGroup || action.spec.group) // A node can have the name of a group.
+  const name = isGroup ? displayName(subject, cluster.groups.get(subject)?.labels) : subject
   const tasks = useTasks(cluster.id)
   const taskNode = chooseCommandNode(cluster, spec.node)
   const requestTask = () => {
@@ -83,8 +87,8 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
         else requestTask()
       }}
     >
-      <p>{t(`action.${action.name}Description`, { name: subject, node: choice })}</p>
-      {isDangerous && <Alert color="red">{t(`action.${action.name}Danger`, { name: subject })}</Alert>}
+      <p>{t(`action.${action.name}Description`, { name, node: choice })}</p>
+      {isDangerous && <Alert color="red">{t(`action.${action.name}Danger`, { name })}</Alert>}
       {action.choices && (action.choices.length > 1 || isDangerous) && (
         <ChoiceList
           action={action}
@@ -97,7 +101,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
           subject={subject}
         />
       )}
-      <Forecast response={forecast.data} error={forecast.error?.message} />
+      <Forecast cluster={cluster.id} response={forecast.data} error={forecast.error?.message} />
       {getRisksToShow(accepted, forecast.data?.needs).map((risk) => (
         <Checkbox
           key={risk}
@@ -205,7 +209,15 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
 const FLAG_ADVICE = /[;.] [^;.]*--accept-[^;]*$/
 
 /** Show the effects of the action as the cluster predicts them. */
-function Forecast({ response, error }: { response?: WhatIfResponse; error?: string }) {
+function Forecast({
+  cluster,
+  response,
+  error,
+}: {
+  cluster: string
+  response?: WhatIfResponse
+  error?: string
+}) {
   const { t } = useI18n()
   if (!response)
     return (
@@ -222,20 +234,22 @@ function Forecast({ response, error }: { response?: WhatIfResponse; error?: stri
       <b>{t('action.effects')}</b>
       {response.message && <p>{response.message}</p>}
       {response.groups.map((group) => (
-        <GroupChange key={group.name} group={group} />
+        <GroupChange key={group.name} cluster={cluster} group={group} />
       ))}
       {!response.groups.length && !response.message && <p>{t('action.nothingMoves')}</p>}
     </div>
   )
 }
 
-function GroupChange({ group }: { group: GroupForecast }) {
+function GroupChange({ cluster, group }: { cluster: string; group: GroupForecast }) {
   const { t, duration } = useI18n()
   const moves = group.node !== group.target
   return (
     <div>
       <p>
-        <b>{group.name}</b>{' '}
+        <b>
+          <GroupName cluster={cluster} group={group.name} />
+        </b>{' '}
         {moves
           ? `${group.node || t('overview.noNode')} → ${group.target || t('overview.noNode')}`
           : t('action.stays', { node: group.node || t('overview.noNode') })}

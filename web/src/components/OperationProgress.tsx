@@ -9,6 +9,7 @@ import { Operations } from '../generated/hasys/v1/api_pb'
 import type { DrillReport, Event } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
 import { type Action, getActionSubject } from '../state/actions'
+import { displayName } from '../state/displayName'
 import type { Cluster } from '../state/snapshot'
 import { DrillSteps } from './DrillSteps'
 import classes from './OperationProgress.module.css'
@@ -47,8 +48,9 @@ export function OperationProgress({
   const planned = operationQuery.data?.spec?.at !== undefined && status?.state === 'Pending'
   const finished = isFinished(status?.state) || planned
   const succeeded = status?.state === 'Succeeded' || planned
-  const name = getActionSubject(action)
-  const view = cluster.groups.get(name)?.view
+  const subject = getActionSubject(action)
+  const view = cluster.groups.get(subject)?.view
+  const name = displayName(subject, view?.labels)
   const report = inspection ?? view?.drill
   const [previousDrillStart] = useState(report?.began)
   const drill = action.name === 'drill' && isNewDrill(report?.began, previousDrillStart) ? report : undefined

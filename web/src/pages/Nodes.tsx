@@ -6,6 +6,7 @@ import { NodeLoad } from '../components/NodeLoad'
 import { type Column, Table } from '../components/Table'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
+import { displayName } from '../state/displayName'
 import { CONDITIONS, type Condition, compareConditions, getNodeCondition } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
 import { matchesWords } from '../state/overview'
@@ -17,16 +18,18 @@ interface Row {
   cluster: Cluster
   node: NodeView
   condition: Condition
-  active: string[]
+  /** The technical name and the display name of each group that is Active on the node. */
+  active: [string, string][]
 }
 
 function buildRows(snapshot: Snapshot): Row[] {
   const rows: Row[] = []
   for (const cluster of snapshot.clusters.values()) {
     const unreachable = isUnreachable(cluster)
-    const active = new Map<string, string[]>()
-    for (const [name, { view }] of cluster.groups)
-      if (view?.active) active.set(view.active, [...(active.get(view.active) ?? []), name])
+    const active = new Map<string, Row['active']>()
+    for (const [name, { view, labels }] of cluster.groups)
+      if (view?.active)
+        active.set(view.active, [...(active.get(view.active) ?? []), [name, displayName(name, labels)]])
     for (const node of cluster.nodes.values())
       rows.push({
         cluster,
@@ -52,7 +55,7 @@ export default function Nodes() {
   const [query] = useUrlParam('find')
   const isShown = ({ node, cluster, active, condition }: Row) =>
     (!state || condition === state) &&
-    matchesWords([node.name, cluster.name, ...node.addresses, ...active], query)
+    matchesWords([node.name, cluster.name, ...node.addresses, ...active.flat()], query)
   const columns = useColumns()
   return (
     <div className="stack">
@@ -125,7 +128,10 @@ function useColumns(): Column<Row>[] {
         width: '22%',
         minViewport: 600,
         sortValue: (row) => row.active.length,
-        cell: (row) => <span title={row.active.join(', ')}>{row.active.join(', ')}</span>,
+        cell: (row) => {
+          const names = row.active.map(([, name]) => name).join(', ')
+          return <span title={names}>{names}</span>
+        },
       },
       {
         id: 'message',

@@ -2,6 +2,7 @@ import { Alert, Checkbox, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import type { GroupView, ResourceView } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
+import { displayName } from '../../state/displayName'
 import { usePermissions } from '../../state/permissions'
 import {
   chooseCommandNode,
@@ -122,11 +123,16 @@ function SplitBrainButton(props: ResourceProps) {
         nodes={Object.keys(view.nodes).sort()}
         value={victim}
         onChange={setVictim}
-        describe={(node) => node === view.active && t('repair.runsGroup', { group: view.name })}
+        describe={(node) =>
+          node === view.active && t('repair.runsGroup', { group: displayName(view.name, view.labels) })
+        }
       />
       {victim && (
         <Alert color="red">
-          {t(isActive ? 'repair.victimIsActive' : 'repair.victimDanger', { node: victim, group: view.name })}
+          {t(isActive ? 'repair.victimIsActive' : 'repair.victimDanger', {
+            node: victim,
+            group: displayName(view.name, view.labels),
+          })}
         </Alert>
       )}
       <TextInput

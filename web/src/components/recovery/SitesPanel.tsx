@@ -1,5 +1,6 @@
 import { Alert } from '@mantine/core'
 import { useI18n } from '../../i18n/format'
+import { displayName } from '../../state/displayName'
 import {
   chooseCommandNode,
   getAwaitedRemoteNodes,
@@ -103,7 +104,10 @@ function MoveButton({ cluster, site, name }: SiteProps) {
   const views = [...cluster.groups.values()].flatMap(({ view }) => (view && !view.stopped ? [view] : []))
   const moving = views.filter((view) => site.nodes.some((node) => node in view.nodes))
   const staying = views.filter((view) => !moving.includes(view))
-  const list = (groups: typeof views) => ({ site: name, names: groups.map((view) => view.name).join(', ') })
+  const list = (groups: typeof views) => ({
+    site: name,
+    names: groups.map((view) => displayName(view.name, view.labels)).join(', '),
+  })
   return (
     <TaskButton
       cluster={cluster.id}

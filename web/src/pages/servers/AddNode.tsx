@@ -3,6 +3,7 @@ import { useState } from 'react'
 import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
 import { useCanPrepare } from '../../state/clusterLevel'
+import { displayName } from '../../state/displayName'
 import { getGroupViews } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { useAdminServer } from './hooks'
@@ -83,8 +84,8 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
         )}
         {groups.length > 0 && (
           <Checkbox.Group label={t('servers.groups')} value={selected} onChange={setSelected}>
-            {groups.map(({ name }) => (
-              <Checkbox key={name} mt={8} value={name} label={name} />
+            {groups.map(({ name, labels }) => (
+              <Checkbox key={name} mt={8} value={name} label={displayName(name, labels)} />
             ))}
           </Checkbox.Group>
         )}

@@ -8,6 +8,7 @@ import { Panel } from '../../components/Panel'
 import { type GroupView, Maintenance, type Task, Tasks } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
 import { useCanPrepare } from '../../state/clusterLevel'
+import { displayName } from '../../state/displayName'
 import { getGroupViews, hasOnlyOutput, isInSync, isNodeRunning, parseJoinTask } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { followTask, isFinished } from '../../state/tasks'
@@ -202,7 +203,7 @@ function useSteps(cluster: Cluster, name: string, task: Task | undefined): Step[
     ...groups.map((group) => {
       const isDone = hasJoined && isInSync(group, name)
       const detail = hasJoined && !isDone ? describeResync(group) : undefined
-      return { text: t('servers.stepSync', { group: group.name }), isDone, detail }
+      return { text: t('servers.stepSync', { group: displayName(group.name, group.labels) }), isDone, detail }
     }),
     old && { text: t('servers.stepRemove', { node: old }), isDone: hasQuorum && !cluster.nodes.has(old) },
     request?.waits && { text: t('servers.stepVerify'), isDone: isConfirmed },

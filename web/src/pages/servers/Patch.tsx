@@ -6,6 +6,7 @@ import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import type { RollingView } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
+import { displayName } from '../../state/displayName'
 import {
   formatRollingCommand,
   getGroupViews,
@@ -101,7 +102,7 @@ function PatchForm({ cluster, isBusy, start }: { cluster: Cluster; isBusy: boole
   const listActive = (node: string) =>
     getGroupViews(cluster)
       .filter((group) => group.active === node)
-      .map((group) => group.name)
+      .map((group) => displayName(group.name, group.labels))
       .join(', ')
   const submit = () =>
     start(server, [
