@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Any
 
 import yaml
@@ -17,6 +18,16 @@ from hasys.model.errors import Refused
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""
+
+
+class Topic(Enum):
+    """The subjects of the notes that an adoption replaces with what it finds on the nodes."""
+
+    PREPARATION = auto()
+    """What to do by hand before the manifest is applied."""
+    QUORUM = auto()
+    PREFIX_LENGTH = auto()
+    WEIGHTS = auto()
 
 
 class _PlainDumper(yaml.SafeDumper):
@@ -46,6 +57,7 @@ class ImportResult:
     """The commands for the settings of the cluster and its nodes, which a group's manifest cannot hold."""
     unneeded: list[str] = field(default_factory=list)
     """One line, with the reason, for each setting whose purpose hasys serves without a setting."""
+    _topics: dict[str, Topic] = field(default_factory=dict, init=False)
     _notes: dict[str, set[int]] = field(default_factory=dict)
     """The numbers of the lines that each note about a difference in behavior refers to."""
     _last_suffixes: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -84,13 +96,15 @@ class ImportResult:
         """Record a setting that is not translated."""
         self.skipped.append(concat(location, ": ", reason))
 
-    def record_behavior_difference(self, text: str, line: int = 0) -> None:
+    def record_behavior_difference(self, text: str, line: int = 0, topic: Topic | None = None) -> None:
         """Record a difference in the behavior of a translated setting. ``line`` is 0 if no single line is the cause."""
         self._notes.setdefault(text, set()).update([line] if line else [])
+        if topic is not None:
+            self._topics[text] = topic
 
-    def discard_notes(self, *codes: str) -> None:
-        """Remove the differences in behavior that have these message codes."""
-        self._notes = {text: lines for text, lines in self._notes.items() if getattr(text, "code", "") not in codes}
+    def discard_notes(self, *topics: Topic) -> None:
+        """Remove the differences in behavior that were recorded with these topics."""
+        self._notes = {text: lines for text, lines in self._notes.items() if self._topics.get(text) not in topics}
 
     @property
     def notes(self) -> list[str]:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from hasys.adoption.product import AdoptionPlan
 from hasys.importing.keepalived.result import KeepalivedImport
+from hasys.importing.result import Topic
 from hasys.model.coded_messages import msg
 
 _TIMING_FIELDS = ("interval", "timeout", "failures")
@@ -120,4 +121,4 @@ def apply_preemption(result: KeepalivedImport, group: dict[str, Any], behaviors:
             )
         )
     if not any(obj["spec"].get("action") == "Prefer" for obj in result.objects):
-        result.discard_notes("keepalived.weights_not_summed")
+        result.discard_notes(Topic.WEIGHTS)

@@ -25,6 +25,7 @@ from hasys.adoption.keepalived.installation import (
 from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.result import KeepalivedImport
+from hasys.importing.result import Topic
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.adoption import NODES_COMPARED_SETTING
 from hasys.model.coded_messages import msg
@@ -191,7 +192,7 @@ def combine_states(
 ) -> AdoptionPlan:
     """Return the plan for the imported objects, given the state of each node that runs keepalived."""
     plan = AdoptionPlan(result, nodes=sorted(states), settings={"unit": unit, NODES_COMPARED_SETTING: "true"})
-    result.discard_notes("keepalived.disable_first", "keepalived.compare_nodes")
+    result.discard_notes(Topic.PREPARATION)
     plan.obstacles += result.describe_blockers()
     for node, state in states.items():
         plan.settings |= {f"config.{node}": state.installation.config, f"id.{node}": state.installation.config_id}

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 from hasys.adoption.product import Inspection
 from hasys.importing.pacemaker.report import PacemakerImport
+from hasys.importing.result import Topic
 from hasys.model.coded_messages import msg
 
 
@@ -42,7 +43,7 @@ def complete_addresses(result: PacemakerImport, holders: Mapping[str, str], insp
         else:
             names = set(interfaces.values())
             spec["interface"] = names.pop() if len(names) == 1 else interfaces
-    result.discard_notes("pacemaker_import.prefix_assumed", "pacemaker_import.host_prefix")
+    result.discard_notes(Topic.PREFIX_LENGTH)
     return obstacles
 
 

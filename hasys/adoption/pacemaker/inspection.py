@@ -15,7 +15,7 @@ from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.importing.pacemaker import translate
 from hasys.importing.pacemaker.installed_agents import find_pacemaker_commands, read_installed_agent
 from hasys.importing.pacemaker.report import PacemakerImport
-from hasys.importing.result import ImportResult
+from hasys.importing.result import ImportResult, Topic
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
@@ -94,7 +94,7 @@ def inspect_cluster(inspection: Inspection, tools: PacemakerTools) -> AdoptionPl
         units={member: [unit for unit in STACK if unit in machine.units] for member, machine in machines.items()},
     )
     changes = _describe_changes(result)
-    result.discard_notes("pacemaker_import.stop_first", "pacemaker_import.quorum")  # The plan is more specific.
+    result.discard_notes(Topic.PREPARATION, Topic.QUORUM)  # The plan is more specific.
     return AdoptionPlan(_without_secret_notes(result), holders, sorted(names), settings.encode(), changes, found)
 
 

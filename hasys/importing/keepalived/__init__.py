@@ -13,6 +13,7 @@ from hasys.importing.keepalived.result import KeepalivedImport, find_essential_s
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.stop_script_detection import ScriptReader, null_script_reader
 from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
+from hasys.importing.result import Topic
 from hasys.model.coded_messages import msg
 
 __all__ = ["has_service", "translate"]
@@ -67,7 +68,8 @@ def translate(
             msg(
                 "keepalived.disable_first",
                 "keepalived must not run alongside hasys; run 'systemctl disable --now keepalived' on every node first",
-            )
+            ),
+            topic=Topic.PREPARATION,
         )
 
     skipped = [
@@ -96,7 +98,8 @@ def translate(
                 "EVERY node gets the scripts, arguments, checks and routes of this file; if another node's differ, "
                 "such as in a peer's address, move that into a script. 'hasys protect --from keepalived --dry-run' "
                 "compares the nodes",
-            )
+            ),
+            topic=Topic.PREPARATION,
         )
     used_by_others = {number for other in other_settings.values() for number in other.used_lines}
     untranslated += [

@@ -12,7 +12,7 @@ from hasys.importing.keepalived.addresses import interface_name_error
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.result import to_dns_label
+from hasys.importing.result import Topic, to_dns_label
 from hasys.model.coded_messages import msg
 
 _DEFAULT_TIMEOUT_SECONDS = 2
@@ -189,6 +189,7 @@ class TrackTranslator:
                     "weights are not added up; if a tracked item fails, the group moves to a node where it passes",
                 ),
                 tracked.line,
+                topic=Topic.WEIGHTS,
             )
 
     def _read_number(self, definition: ConfigEntry, name: str, default: int) -> int:

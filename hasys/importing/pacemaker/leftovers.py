@@ -7,6 +7,7 @@ from hasys.importing.pacemaker.reader import no_equivalent
 from hasys.importing.pacemaker.report import PacemakerImport, Severity
 from hasys.importing.pacemaker.resources import depends_on_rule
 from hasys.importing.pacemaker.values import parse_boolean, parse_seconds
+from hasys.importing.result import Topic
 from hasys.model.coded_messages import msg
 
 _INTERNAL = frozenset(
@@ -57,6 +58,7 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
                 "or a two-node policy (see 'hasys help two-servers')",
             ),
             setting.line if setting else 0,
+            topic=Topic.QUORUM,
         )
     result.record_behavior_difference(
         msg(
@@ -77,7 +79,8 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
             "pacemaker_import.stop_first",
             "Pacemaker must not manage these resources alongside hasys; stop it first, or use 'hasys protect --from "
             "pacemaker'",
-        )
+        ),
+        topic=Topic.PREPARATION,
     )
 
 

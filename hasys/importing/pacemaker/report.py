@@ -122,6 +122,7 @@ class PacemakerImport(ImportResult):
     def merge(self, other: PacemakerImport) -> None:
         """Add the omissions and the notes of a partial result."""
         self.omissions += other.omissions
+        self._topics |= other._topics
         for text, lines in other._notes.items():
             self._notes.setdefault(text, set()).update(lines)
 

@@ -21,7 +21,7 @@ from hasys.importing.pacemaker.values import (
     parse_score,
     parse_seconds,
 )
-from hasys.importing.result import to_dns_label
+from hasys.importing.result import Topic, to_dns_label
 from hasys.model.coded_messages import concat, msg
 
 DEFAULT_TIMEOUT_SECONDS = 20.0
@@ -164,8 +164,8 @@ class _Translator:
         stop_seconds = self._timeout("stop") + (self._timeout("demote") if self._is_promotable else 0)
         return Translation(kind, spec, 0 if kind == "VirtualIP" else stop_seconds, self._report, self._secrets)
 
-    def _note(self, text: str, line: int = 0) -> None:
-        self._report.record_behavior_difference(text, line or self._primitive.line)
+    def _note(self, text: str, line: int = 0, topic: Topic | None = None) -> None:
+        self._report.record_behavior_difference(text, line or self._primitive.line, topic)
 
     def _omit(self, line: int, name: str, reason: str, severity: Severity = Severity.SETTING) -> None:
         self._report.omit(line, f"{self._primitive.id} {name}", reason, severity)
@@ -219,12 +219,14 @@ class _Translator:
                     "pacemaker_import.prefix_assumed",
                     "hasys needs the network of the address, so /{prefix} is assumed; correct it if necessary",
                     prefix=prefix,
-                )
+                ),
+                topic=Topic.PREFIX_LENGTH,
             )
         elif not prefix:
             prefix = host_prefix
             self._note(
-                msg("pacemaker_import.host_prefix", "the address has no netmask, so it is added as a host address")
+                msg("pacemaker_import.host_prefix", "the address has no netmask, so it is added as a host address"),
+                topic=Topic.PREFIX_LENGTH,
             )
         try:
             normalized = str(ipaddress.ip_interface(f"{address}/{prefix}"))
