@@ -23,7 +23,7 @@ from typing import Any, NoReturn
 import yaml
 
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
-from hasys.model.coded_messages import CodedText, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.modules.definition import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX, Module, is_condition_met
 
@@ -266,7 +266,7 @@ class _ObjectTemplate:
         )
 
     def raise_error_at_line(self, line: int, reason: str) -> NoReturn:
-        if not isinstance(reason, CodedText):  # The errors of the YAML parser span several lines.
+        if "\n" in reason:  # The errors of the YAML parser span several lines.
             reason = " ".join(reason.split())
         raise Refused(f"{self._module.name}/{OBJECTS_FILE}:{self._first_line + line + 1}: " + reason)
 

@@ -149,6 +149,7 @@ def inspect_units(
     replicated: Collection[str] = (),
     *,
     joins_group: bool = False,
+    own_paths: Collection[str] = (),
     siblings: Collection[str] = (),
     left_out: Collection[str] = (),
     adds_found_data: bool = True,
@@ -158,7 +159,8 @@ def inspect_units(
     ``added`` and ``skipped`` are the user's corrections to the paths, and ``replicated`` has the directories of other
     groups. With ``joins_group``, even one unit is part of an application, and need not be open to the network.
     ``siblings`` are the units that the group already has. Without ``adds_found_data``, directories that no
-    configuration names are only reported. ``left_out`` are the units that the user has skipped.
+    configuration names are only reported. ``left_out`` are the units that the user has skipped. ``own_paths`` are the
+    directories that the group already replicates.
     """
     packages, statuses = open_package_database(), [item.status for item in found]
     services = [
@@ -179,7 +181,10 @@ def inspect_units(
     foreign = {*replicated, *({path for item in outsiders for path in item.selection.directories} - selected)}
     selection = _select_paths(services, added, skipped, foreign, is_application=is_application)
     undecided = add_found_data(selection, services, replicated, skipped, siblings, only_reports=not adds_found_data)
-    warnings = [*_drop_unsuitable_directories(selection, replicated), *_describe_side_effects(statuses, selection)]
+    warnings = [
+        *_drop_unsuitable_directories(selection, replicated, own_paths),
+        *_describe_side_effects(statuses, selection),
+    ]
     warnings += skipped_units.describe_directories(outsiders, services, added, selection)
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]
@@ -245,7 +250,8 @@ def inspect_units(
             if part.main_listener or (part is front and not joins_group)
             for line in obstacles.check_listeners(part.unit, part.listeners, service.selection.settings)
         ),
-        *obstacles.check_other_writers(selection.directories, selection.excluded, *statuses),
+        # The group's own units would count as others. Every node is checked for such programs later.
+        *(() if joins_group else obstacles.check_other_writers(selection.directories, selection.excluded, *statuses)),
         *obstacles.check_host_name(unit, contents, hosts),
     )
     return ServiceProfile(
@@ -373,7 +379,9 @@ def _parse_seconds(text: str) -> int:
     return sum(int(float(number) * _TIME_UNITS[unit]) for number, unit in re.findall(r"([\d.]+)(d|h|min|s)\b", text))
 
 
-def _drop_unsuitable_directories(selection: PathSelection, replicated: Collection[str]) -> Iterator[str]:
+def _drop_unsuitable_directories(
+    selection: PathSelection, replicated: Collection[str], own_paths: Collection[str] = ()
+) -> Iterator[str]:
     """Turn the directories that hasys cannot or need not replicate into dependencies, and yield a warning for each."""
     for inner in sorted(replicated):
         for directory in map(str, reversed(Path(inner).parents)):
@@ -400,7 +408,8 @@ def _drop_unsuitable_directories(selection: PathSelection, replicated: Collectio
         selection.config_directories.discard(directory)
         selection.data_directories.discard(directory)
         selection.dependencies.add(directory)
-        yield msg("protect.directory_not_replicated", "{path} is left out: {reason}", path=directory, reason=reason)
+        if not is_within(directory, own_paths):
+            yield msg("protect.directory_not_replicated", "{path} is left out: {reason}", path=directory, reason=reason)
 
 
 def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelection) -> Iterator[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from hasys.model.coded_messages import CodedText, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
 from hasys.model.scheduled_jobs import JobPlan
@@ -47,22 +47,21 @@ def inspect(
     siblings = [unit for unit, owner in claims.units.items() if group_ref(owner) in layout]
     outsiders = [name for name in left_out if "/" not in name]
     profile = inspection.inspect_units(
-        application.units, node, paths, local, foreign, joins_group=True, siblings=siblings, left_out=outsiders
+        application.units,
+        node,
+        paths,
+        local,
+        foreign,
+        joins_group=True,
+        own_paths=own,
+        siblings=siblings,
+        left_out=outsiders,
     )
     linked = {unit: owner for unit, owner in application.protected.items() if group_ref(owner) not in layout}
     outside = [_describe_owned(unit, owner, group) for unit, owner in linked.items()]
-    obstacles = (*application.obstacles, *(line for line in profile.findings.obstacles if _applies(line, own)))
-    warnings = (*outside, *application.warnings, *(line for line in profile.findings.warnings if _applies(line, own)))
+    obstacles = (*application.obstacles, *profile.findings.obstacles)
+    warnings = (*outside, *application.warnings, *profile.findings.warnings)
     return replace(profile, findings=Findings(obstacles, warnings), linked_units=tuple(linked))
-
-
-def _applies(finding: str, own_paths: Collection[str]) -> bool:
-    """Return False for a finding that takes the group's own units and directories for those of others."""
-    if not isinstance(finding, CodedText):
-        return True
-    if finding.code == "protect.directory_not_replicated":
-        return not any(is_within(str(finding.arguments["path"]), root) for root in own_paths)
-    return finding.code != "protect.other_writer"  # Every node is checked for such programs later.
 
 
 def _resolve(name: str, group: str, claims: Claims) -> UnitStatus:
