@@ -281,6 +281,8 @@ class State:
     """Whether an idle worker has failed to open its replica, and is not merely still inspecting it."""
     stop_wait: str = field(default="", metadata={"omit_empty": True})
     """What a primary that is stopping waits for."""
+    is_path_missing: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether that is because one of the directories does not exist."""
 
 
 @dataclass(frozen=True, slots=True)

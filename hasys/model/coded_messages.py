@@ -166,6 +166,11 @@ def iter_coded_messages(text: str) -> Iterator[CodedText]:
             yield from iter_coded_messages(piece)
 
 
+def first_message(text: str) -> str:
+    """Return the first coded message of a text without what was appended to it, or "" if there is none."""
+    return next(iter_coded_messages(text), "")
+
+
 def encode_codes(*texts: str) -> str:
     """Serialize the translation codes and argument positions of the texts, to send or store next to them.
 

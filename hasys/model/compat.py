@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 
-from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.coded_messages import CodedText, iter_coded_messages, msg
 from hasys.model.message_codes import DIFFERENT, NO_REASON, SAME, Code, Reason, ReasonKind
 
 MOVE_BLOCKED = "a move would fail: "
@@ -135,3 +135,67 @@ def parse_fault_code(message: str) -> str:
 def strip_quorum_loss_prefix(text: str) -> str:
     """Return the details of an error that reports the loss of quorum, so that the caller can word it differently."""
     return text.removeprefix(NO_MAJORITY)
+
+
+def _find_message(text: str, *codes: str) -> CodedText | None:
+    return next((message for message in iter_coded_messages(text) if message.code in codes), None)
+
+
+def parse_refused_loss(refusal: str) -> str:
+    """Return the ``loss`` of a refused forecast that has only a message."""
+    message = _find_message(refusal, "placement.needs_accept_loss")
+    return message.arguments.get("reason", "") if message else ""
+
+
+def parse_predicted_loss(reason: str) -> str:
+    """Return the ``loss`` of a group's forecast that has only a reason."""
+    return _find_message(reason, "placement.prediction_asynchronous") or ""
+
+
+def parse_held_flag(message: str) -> bool:
+    """Return ``held_for_quarantine`` for the status of a promotable instance that has only a message."""
+    return bool(_find_message(message, "promotable.held_for_quarantine"))
+
+
+def parse_incomplete_flag(reason: str) -> bool:
+    """Return whether a group has failed on a replica that is ``incomplete``, which an older agent does not report."""
+    return bool(_find_message(reason, "postgresql.data_incomplete"))
+
+
+def parse_moving_flag(message: str) -> bool:
+    """Return ``group_was_moving`` for the status of an operation that has only a message."""
+    return bool(_find_message(message, "placement.already_moving", "placement.already_stopping"))
+
+
+def is_restricted_to_other_nodes(message: str) -> bool:
+    """Return whether a resource that an older leader shows as Running is only a placeholder on its node."""
+    return bool(_find_message(message, "resource.only_on_nodes"))
+
+
+def parse_step_error_code(error: str) -> str:
+    """Return the ``code`` of a step's error that has only a text."""
+    if _find_message(error, "node_call.reply_too_large", "node_call.reply_needs_upgrade", "node_call.reply_unreadable"):
+        return Code.REPLY_LOST
+    return Code.TARGET_NOT_REACHED if _find_message(error, "postgresql_restore.target_not_reached") else ""
+
+
+def is_data_unsuitable(refusal: str) -> bool:
+    """Return whether an older leader has refused to remove a member because some data needs a third voter."""
+    codes = (message.code for message in iter_coded_messages(refusal))
+    return any(code.startswith(("validation.", "api.removal_endangers_replica")) for code in codes)
+
+
+def parse_path_missing_flag(message: str) -> bool:
+    """Return ``path_missing`` for the status of a directory's replica that has only a message."""
+    return bool(_find_message(message, "directory_replica.path_missing"))
+
+
+def parse_fix(obstacle: str) -> str:
+    """Return the command with which a node's obstacle says to add an account or packages, or "".
+
+    No version sends this command in a field of its own.
+    """
+    if message := _find_message(obstacle, "protect.packages_missing"):
+        return f"{message.arguments['command']} -y"
+    message = _find_message(obstacle, "protect.account_missing")
+    return str.__str__(message.arguments["command"]) if message else ""

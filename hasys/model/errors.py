@@ -11,6 +11,19 @@ class Refused(HasysError):
     """The request is invalid or unsafe, and nothing was changed. Fix the request instead of retrying it."""
 
 
+class CodedRefusal(Refused):
+    """A refusal that another process must recognize. ``code`` is a :class:`hasys.model.message_codes.Code`, or ""."""
+
+    def __init__(self, text: str, code: str = "") -> None:
+        super().__init__(text)
+        self.code = code
+
+
+def code_of(error: BaseException) -> str:
+    """Return the code of a :class:`CodedRefusal`, or "" for any other error."""
+    return error.code if isinstance(error, CodedRefusal) else ""
+
+
 class Conflict(Refused):
     """The object changed after it was read. Read it again before deciding what to do."""
 

@@ -26,6 +26,12 @@ class Code(StrEnum):
     """In the trailer ``hasys-reason``: the call would be allowed if the manager marked it as elevated."""
     UNKNOWN_KIND = "UnknownKind"
     """In the trailer ``hasys-reason``, followed by ``/KIND``: the server does not know this kind of object."""
+    DATA_NEEDS_THIRD_VOTER = "DataNeedsThirdVoter"
+    """In the trailer ``hasys-reason``: some replicated data does not suit the two-node policy that would result."""
+    REPLY_LOST = "ReplyLost"
+    """In the answer of a step: the step has run, but its reply is too large, missing or invalid."""
+    TARGET_NOT_REACHED = "TargetNotReached"
+    """In the answer of a step: the archive of a database ends before the target of the restore."""
 
 
 class ReasonKind(StrEnum):

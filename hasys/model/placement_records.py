@@ -343,6 +343,8 @@ class OperationRecord:
     """The latest end of the current wait for scheduled jobs, in seconds since 1970, or 0."""
     job_wait_node: str = ""
     """The node for whose scheduled jobs a pending operation waits or has waited."""
+    group_was_moving: bool = False
+    """Whether the operation was refused while its group was moving or stopping, so that it may succeed later."""
 
     @property
     def is_running(self) -> bool:

@@ -4,13 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hasys.model.coded_messages import iter_coded_messages, join_texts, msg
-
-_UNAFFECTED_BY_REBUILD = (
-    "directory_replica.path_missing",
-    "postgresql_config.prevents_start",
-    "postgresql.settings_unreadable",
-)
+from hasys.model.coded_messages import join_texts, msg
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,9 +19,7 @@ class RebuildRequest:
 
 
 def with_rebuild_advice(reason: str, group: str, node: str) -> str:
-    """Return the reason why a secondary replica is broken, followed by the command to rebuild it if that helps."""
-    if any(message.code in _UNAFFECTED_BY_REBUILD for message in iter_coded_messages(reason)):
-        return reason
+    """Return the reason why a secondary replica is broken, followed by the command to rebuild it."""
     advice = msg(
         "replica_rebuild.advice",
         "to replace this replica and quarantine its old data, run 'hasys data rebuild {group} {node}'",

@@ -31,7 +31,7 @@ def serve_step(command: Sequence[str], get_handlers: Callable[[], Handlers], ech
     try:
         _write_answer(file, run_step(command, get_handlers(), as_answer=True))
     except HasysError as error:
-        _write_answer(file, Answer("", str(error)).encode())
+        _write_answer(file, Answer.of_error(error).encode())
         raise
 
 

@@ -43,7 +43,7 @@ async def run(config: NodeConfig, name: str) -> None:
             handlers = jobs.get_handlers(config)
             reply = await asyncio.to_thread(run_step, operation.spec.command, handlers, as_answer=as_answer)
         except HasysError as error:
-            result.exit_code, reply = 1, Answer("", str(error)).encode() if as_answer else str(error)
+            result.exit_code, reply = 1, Answer.of_error(error).encode() if as_answer else str(error)
         result.reply, result.output = (reply, "") if as_answer else ("", reply)
         set_prose(result, outcome=msg("job.exit_status", "exit status {status}", status=result.exit_code))
         await cluster.report(config.name, runs=[api.RunReport(operation=name, result=result)])

@@ -155,7 +155,9 @@ class DecisionBuilder:
         if record != operation.record:
             self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
-    def finish_operation(self, operation: Operation, succeeded: bool, message: str, epoch: int = 0) -> None:
+    def finish_operation(
+        self, operation: Operation, succeeded: bool, message: str, epoch: int = 0, *, group_was_moving: bool = False
+    ) -> None:
         """End an operation and record an event with its duration in seconds.
 
         Every operation ends through this method.
@@ -175,7 +177,7 @@ class DecisionBuilder:
             is_internal=operation.is_internal,
             is_routine=operation.concerns_only_caller,
         )
-        record = placement_records.OperationRecord(state, epoch, message, duration)
+        record = placement_records.OperationRecord(state, epoch, message, duration, group_was_moving=group_was_moving)
         self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)
 
     # ------------------------------------------------------------ events

@@ -88,7 +88,8 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
     if refusal and is_early:
         builder.check_deadline_or_schedule(discovery_deadline(builder.view))
     elif refusal:
-        builder.finish_operation(op, False, refusal)
+        is_moving = op.group in builder.groups and builder.groups[op.group].is_moving
+        builder.finish_operation(op, False, refusal, group_was_moving=is_moving)
     elif op.type in _RESETS_FAILOVER_COUNT and builder.groups[op.group].record.failovers:
         builder.set_group_record(op.group, replace(builder.groups[op.group].record, failovers=()))
 

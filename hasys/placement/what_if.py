@@ -43,6 +43,8 @@ class Prediction:
     """Why the group would then not survive the loss of its node, or "" if it would."""
     is_graceful: bool = False
     """Whether the group would stop gracefully on its node before it starts elsewhere."""
+    loss: str = ""
+    """The writes that the move can lose although it needs no consent, or ""."""
 
 
 def predictions_reliable_at(view: ClusterView) -> float:
@@ -232,16 +234,17 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
     if _is_syncing_to_yield(group, builder.view):
         return Prediction(current_node, group.record.destination, is_graceful=True)
     problem = builder.nodes[node].seen.preflight_errors.get(group.name, "") if node != current_node else ""
-    if node != current_node and not problem and database_eligibility.is_asynchronous_standby(node, group):
-        problem = msg("placement.prediction_asynchronous", "the latest commits can be lost (asynchronous replication)")
-    reason = group.record.reason if is_impaired else problem
+    loss = ""
+    if node != current_node and database_eligibility.is_asynchronous_standby(node, group):
+        loss = msg("placement.prediction_asynchronous", "the latest commits can be lost (asynchronous replication)")
+    reason = group.record.reason if is_impaired else problem or loss
     if builder.nodes[node].is_leaving:
         reason = msg(
             "placement.prediction_no_target",
             "no other node can take the group: {reason}",
             reason=node_selection.describe_ineligible_nodes(group, builder.view, without=[node]),
         )
-    return Prediction(current_node, node, reason, explain_not_redundant(group, builder.view), group.is_moving)
+    return Prediction(current_node, node, reason, explain_not_redundant(group, builder.view), group.is_moving, loss)
 
 
 def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, after: ClusterView) -> Prediction:

@@ -3838,6 +3838,7 @@ class WhatIfResponse(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     NEEDS_FIELD_NUMBER: _builtins.int
+    LOSS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     refused: _builtins.bool
     """The operation would be refused, for the reason in `message`."""
@@ -3845,6 +3846,8 @@ class WhatIfResponse(_message.Message):
     """The result of an operation that would finish immediately."""
     needs: _builtins.str
     """The option that the refused operation would also need: acceptLoss or acceptMixture. Empty if neither would help."""
+    loss: _builtins.str
+    """With `needs`: why the target lacks acknowledged writes. Empty if it has them."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -3858,11 +3861,12 @@ class WhatIfResponse(_message.Message):
         message: _builtins.str = ...,
         groups: _abc.Iterable[Global___GroupForecast] | None = ...,
         needs: _builtins.str = ...,
+        loss: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "groups", b"groups", "message", b"message", "needs", b"needs", "refused", b"refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "groups", b"groups", "loss", b"loss", "message", b"message", "needs", b"needs", "refused", b"refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3924,6 +3928,7 @@ class GroupForecast(_message.Message):
     EXPECTED_FIELD_NUMBER: _builtins.int
     LONGEST_FIELD_NUMBER: _builtins.int
     DIFFERENCES_FIELD_NUMBER: _builtins.int
+    LOSS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     node: _builtins.str
@@ -3936,6 +3941,8 @@ class GroupForecast(_message.Message):
     """Why the group would then not survive the loss of the target. Empty if it would."""
     differences: _builtins.str
     """How the target differs from the Active, if that would break the service."""
+    loss: _builtins.str
+    """The writes that the move can lose although it needs no consent. Otherwise empty."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -3967,11 +3974,12 @@ class GroupForecast(_message.Message):
         expected: _duration_pb2.Duration | None = ...,
         longest: _duration_pb2.Duration | None = ...,
         differences: _builtins.str = ...,
+        loss: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "codes", b"codes", "differences", b"differences", "expected", b"expected", "gates", b"gates", "longest", b"longest", "name", b"name", "node", b"node", "obstacles", b"obstacles", "reason", b"reason", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "codes", b"codes", "differences", b"differences", "expected", b"expected", "gates", b"gates", "longest", b"longest", "loss", b"loss", "name", b"name", "node", b"node", "obstacles", b"obstacles", "reason", b"reason", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

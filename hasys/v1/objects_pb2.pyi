@@ -3182,10 +3182,13 @@ class CopyStatus(_message.Message):
     DIRECTORY_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
     POSTGRESQL_FIELD_NUMBER: _builtins.int
+    HELD_FOR_QUARANTINE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Stopped | Crashed | Copying | Rewinding | Starting | Following | InStep | Promoting | Primary | Broken"""
     message: _builtins.str
+    held_for_quarantine: _builtins.bool
+    """For a promotable OcfResource: the instance follows no primary, because its own writes could not be quarantined."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -3211,11 +3214,12 @@ class CopyStatus(_message.Message):
         directory: Global___DirectoryCopy | None = ...,
         history: Global___DatabaseHistory | None = ...,
         postgresql: Global___PostgreSQLReplica | None = ...,
+        held_for_quarantine: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "history", b"history", "postgresql", b"postgresql", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "history", b"history", "message", b"message", "postgresql", b"postgresql", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "held_for_quarantine", b"held_for_quarantine", "history", b"history", "message", b"message", "postgresql", b"postgresql", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3258,6 +3262,7 @@ class PostgreSQLReplica(_message.Message):
     BACKUP_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
     REBUILD_BYTES_FIELD_NUMBER: _builtins.int
+    INCOMPLETE_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
     """The byte position up to which the WAL is on disk."""
@@ -3265,6 +3270,8 @@ class PostgreSQLReplica(_message.Message):
     """The version of the running server, such as 15.8."""
     rebuild_bytes: _builtins.int
     """The bytes that a running clone or rewind has read or written. From cluster level 32."""
+    incomplete: _builtins.bool
+    """A clone or rewind was interrupted, so the replica cannot start as the primary."""
     @_builtins.property
     def archiver(self) -> Global___PostgreSQLArchiver: ...
     @_builtins.property
@@ -3298,10 +3305,11 @@ class PostgreSQLReplica(_message.Message):
         backup: Global___PostgreSQLBackupStatus | None = ...,
         restore: Global___PostgreSQLRestore | None = ...,
         rebuild_bytes: _builtins.int = ...,
+        incomplete: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "incomplete", b"incomplete", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3753,6 +3761,7 @@ class DirectoryCopy(_message.Message):
     OWNERS_FIELD_NUMBER: _builtins.int
     LISTED_FIELD_NUMBER: _builtins.int
     SHUTDOWN_BOOT_ID_FIELD_NUMBER: _builtins.int
+    PATH_MISSING_FIELD_NUMBER: _builtins.int
     life: _builtins.str
     """The incarnation of the replica. Empty if the replica is unusable."""
     files: _builtins.bool
@@ -3761,6 +3770,8 @@ class DirectoryCopy(_message.Message):
     """The number of places where a replica that is not in sync may differ, as the primary knows it."""
     shutdown_boot_id: _builtins.str
     """The last boot that the node ended with a shutdown without a majority. An incarnation begins with such an ID."""
+    path_missing: _builtins.bool
+    """The replica is broken because one of its directories does not exist."""
     @_builtins.property
     def notes(self) -> Global___CopyNotes:
         """The replica metadata. Absent if there is no replica yet."""
@@ -3783,10 +3794,11 @@ class DirectoryCopy(_message.Message):
         owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         listed: _builtins.int = ...,
         shutdown_boot_id: _builtins.str = ...,
+        path_missing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["notes", b"notes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "path_missing", b"path_missing", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -7408,6 +7420,7 @@ class OperationStatus(_message.Message):
     RUN_FIELD_NUMBER: _builtins.int
     JOB_WAIT_UNTIL_FIELD_NUMBER: _builtins.int
     JOB_WAIT_NODE_FIELD_NUMBER: _builtins.int
+    GROUP_WAS_MOVING_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Pending | Running | Succeeded | Failed"""
@@ -7417,6 +7430,8 @@ class OperationStatus(_message.Message):
     """While the operation waits for scheduled jobs: the latest end of the wait, in seconds since 1970."""
     job_wait_node: _builtins.str
     """While Pending: the node for whose scheduled jobs the operation waits or has waited."""
+    group_was_moving: _builtins.bool
+    """The operation was refused while its group was moving or stopping."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -7441,11 +7456,12 @@ class OperationStatus(_message.Message):
         run: Global___RunResult | None = ...,
         job_wait_until: _builtins.int = ...,
         job_wait_node: _builtins.str = ...,
+        group_was_moving: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["duration", b"duration", "finished", b"finished", "run", b"run", "started", b"started"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "duration", b"duration", "epoch", b"epoch", "finished", b"finished", "job_wait_node", b"job_wait_node", "job_wait_until", b"job_wait_until", "message", b"message", "run", b"run", "started", b"started", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "duration", b"duration", "epoch", b"epoch", "finished", b"finished", "group_was_moving", b"group_was_moving", "job_wait_node", b"job_wait_node", "job_wait_until", b"job_wait_until", "message", b"message", "run", b"run", "started", b"started", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

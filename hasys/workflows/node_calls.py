@@ -9,12 +9,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps.base import Reply, StepCall
-from hasys.api.schema.node_steps.replies import is_about_reply, read_reply, read_text
+from hasys.api.schema.node_steps.replies import read_reply, read_text
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import HasysError, Refused, TimedOut, Unknown
+from hasys.model.errors import HasysError, Refused, TimedOut, Unknown, code_of
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.message_codes import Code
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
@@ -28,9 +30,11 @@ _USAGE_ERROR = 2
 class CallError(HasysError):
     """A call to a node has not succeeded. The message is the name of the node, followed by ``reason``."""
 
-    def __init__(self, node: str, reason: str, *, has_ended: bool = True) -> None:
+    def __init__(self, node: str, reason: str, *, has_ended: bool = True, code: str = "") -> None:
         super().__init__(concat(node, ": ", reason))
         self.reason = reason
+        self.code = code or compat.parse_step_error_code(reason)
+        """The :class:`Code` of the node's error, or ""."""
         self.has_ended = has_ended
         """False if the call was not delivered, was interrupted or has timed out."""
 
@@ -70,9 +74,10 @@ async def call_step(
         if result.reply:
             read_text(result)  # Raises the node's own error.
     except Refused as error:
-        raise (ReplyLost if is_about_reply(str(error)) else CallFailed)(node, str(error)) from None
+        code = code_of(error) or compat.parse_step_error_code(str(error))
+        raise (ReplyLost if code == Code.REPLY_LOST else CallFailed)(node, str(error), code=code) from None
     outcome = get_prose(result, "outcome") or get_prose(status, "message")
-    if is_about_reply(outcome):
+    if compat.parse_step_error_code(outcome) == Code.REPLY_LOST:  # Below the cluster level for answers.
         raise ReplyLost(node, outcome)
     if result.outcome and not result.exited:
         raise (CallUnfinished if step.in_agent else CallFailed)(node, outcome, has_ended=False)

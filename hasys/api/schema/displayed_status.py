@@ -5,7 +5,9 @@ The leader applies these rules to the cluster status. Clients apply them to stor
 
 from __future__ import annotations
 
-from hasys.model.coded_messages import iter_coded_messages
+from hasys.api.schema.kinds import Resource
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.model import compat
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -16,11 +18,20 @@ def effective_role(member: pb.NodeSpec | api.MemberView) -> str:
     return "Observer" if member.copies and role == "Voter" else role
 
 
-def displayed_state_and_node(state: str, node: str, message: str) -> tuple[str, str]:
-    """Return the state and node to show for a resource, given what its agent or the leader reported.
+def resource_state_and_node(resource: Resource) -> tuple[str, str]:
+    """Return the state and node to show for a stored resource.
 
     An agent reports a resource that is restricted to other nodes as Running, so that the group can start without it.
-    An older leader passes that report on, so clients apply this function to the cluster status as well.
     """
-    is_restricted = any(text.code == "resource.only_on_nodes" for text in iter_coded_messages(message))
-    return ("Stopped", "") if is_restricted and state in ("Running", "Stopped") else (state, node)
+    state, node = resource.status.state, resource.status.node
+    is_restricted = isinstance(resource, pb.VirtualIP) and not applies_to_node(resource.spec, node)
+    return _hide_placeholder(state, node) if is_restricted else (state, node)
+
+
+def displayed_state_and_node(state: str, node: str, message: str) -> tuple[str, str]:
+    """Return the state and node to show for a resource of the cluster status. An older leader passes the report on."""
+    return _hide_placeholder(state, node) if compat.is_restricted_to_other_nodes(message) else (state, node)
+
+
+def _hide_placeholder(state: str, node: str) -> tuple[str, str]:
+    return ("Stopped", "") if state in ("Running", "Stopped") else (state, node)

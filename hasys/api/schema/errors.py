@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from string import punctuation
 from typing import Any
@@ -13,7 +14,18 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.kinds import Ref
 from hasys.model import compat
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg, restore_codes, transform_keeping_codes
-from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.errors import (
+    CodedRefusal,
+    Conflict,
+    HasysError,
+    NoMajority,
+    NotFound,
+    Refused,
+    TimedOut,
+    Unavailable,
+    Unknown,
+    code_of,
+)
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import Code
 from hasys.model.terms import standard_path
@@ -54,6 +66,10 @@ class Fault:
     """The problem and how to fix it."""
     code: str = ""
     """A :class:`Code` for the faults that programs must recognize, or ""."""
+    missing_group: str = dataclasses.field(default="", compare=False)
+    """The group that is missing, or that lacks a resource, if that is the fault. It is not sent to clients."""
+    is_self_contained: bool = dataclasses.field(default=False, compare=False)
+    """Whether no further resource of the group can resolve the fault. It is not sent to clients."""
 
     def to_proto(self) -> api_pb2.Fault:
         codes = encode_codes(self.message)
@@ -144,6 +160,8 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((REASON, Code.NOT_A_MEMBER.value))
     if isinstance(error, ElevationRequired):
         trailing.append((REASON, Code.ELEVATION_REQUIRED.value))
+    if reason := code_of(error):
+        trailing.append((REASON, str(reason)))
     return code, str.__str__(text), tuple(trailing)  # gRPC rejects a subclass of ``str`` as the status text.
 
 
@@ -185,6 +203,8 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
             if NO_MAJORITY in trailing:
                 return NoMajority(text)
             return Unavailable(text) if NOTHING_CHANGED in trailing else Unknown(text)
+        case grpc.StatusCode.FAILED_PRECONDITION if REASON in trailing:
+            return CodedRefusal(text, str(trailing[REASON]))
         case grpc.StatusCode.UNAUTHENTICATED:
             return Denied(text)
         case grpc.StatusCode.UNIMPLEMENTED:

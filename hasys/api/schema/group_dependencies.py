@@ -35,6 +35,7 @@ def check_dependencies(
                     "group {group!r} does not exist: apply it first or in the same request",
                     group=name,
                 ),
+                missing_group=name,
             )
         elif groups[name].metadata.HasField("deleting"):
             yield Fault(

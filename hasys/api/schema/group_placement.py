@@ -84,7 +84,7 @@ def _check_names(name: str, groups: _Groups) -> Iterator[Fault]:
         else:
             problem = ""
         if problem:
-            yield Fault(ref, f"spec.{path}", problem)
+            yield Fault(ref, f"spec.{path}", problem, missing_group="" if other in groups or other in seen else other)
         seen.add(other)
 
 

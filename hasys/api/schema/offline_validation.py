@@ -14,15 +14,8 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
 from hasys.api.schema.validation import check_objects
-from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
-
-_UNKNOWN_GROUP_CODES = frozenset(
-    {"validation.group_not_applied", "api.group_not_found", "validation.pooler_unknown_database"}
-)
-"""The codes of the faults which report that the group in their argument ``group``, or a resource of it, is missing."""
-_SELF_CONTAINED_CODES = frozenset({"validation.name_in_use", "validation.start_order_cycle"})
-"""The codes of the faults that no further resource of the group can resolve."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +41,7 @@ def check_offline(objects: Sequence[pb.Object]) -> OfflineReport:
     external = {ref.group for ref in refs if ref.group} - defined
     faults = []
     for fault in check_objects([obj for obj in objects if ref_of(obj).group not in external], _EmptyCluster()):
-        if (group := _missing_group(fault)) and group not in defined:
+        if (group := fault.missing_group) and group not in defined:
             external.add(group)
         else:
             faults.append(fault)
@@ -57,28 +50,12 @@ def check_offline(objects: Sequence[pb.Object]) -> OfflineReport:
     return OfflineReport(faults, _describe_unchecked(objects, sorted(external), without_interface))
 
 
-def _missing_group(fault: Fault) -> str:
-    """Return the group whose absence is the fault, or ""."""
-    return next(
-        (
-            text.arguments["group"].strip("'")
-            for text in iter_coded_messages(fault.message)
-            if text.code in _UNKNOWN_GROUP_CODES
-        ),
-        "",
-    )
-
-
 def _check_members_of_external_group(members: Sequence[pb.Object], name: str) -> list[Fault]:
     group = pb.Object()
     group.group.metadata.name = name
     group.group.spec.nodes.add(name="any")
     fill_defaults(group)
-    return [
-        fault
-        for fault in check_objects([group, *members], _EmptyCluster())
-        if any(text.code in _SELF_CONTAINED_CODES for text in iter_coded_messages(fault.message))
-    ]
+    return [fault for fault in check_objects([group, *members], _EmptyCluster()) if fault.is_self_contained]
 
 
 def _describe_unchecked(objects: Sequence[pb.Object], groups: Sequence[str], addresses: Sequence[str]) -> list[str]:

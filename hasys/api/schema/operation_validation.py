@@ -131,7 +131,12 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list
     group = view.group(spec.group) if spec.group else None
     if spec.group and group is None:
         faults.append(
-            Fault(ref, "spec.group", msg("api.group_not_found", "group {group!r} does not exist", group=spec.group))
+            Fault(
+                ref,
+                "spec.group",
+                msg("api.group_not_found", "group {group!r} does not exist", group=spec.group),
+                missing_group=spec.group,
+            )
         )
     if spec.node and view.node(spec.node) is None:
         faults.append(

@@ -15,7 +15,6 @@ from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, spec_of, u
 from hasys.api.schema.prose_fields import CODES_FIELD, prose_fields
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_time
 from hasys.api.schema.yaml_tree import scalar_type
-from hasys.model.coded_messages import CodedText
 from hasys.model.terms import standard_manifest
 from hasys.v1 import objects_pb2 as pb
 
@@ -32,7 +31,7 @@ def _represent_text(dumper: Any, text: str) -> Any:
 
 
 _ManifestDumper.add_representer(str, _represent_text)
-_ManifestDumper.add_representer(CodedText, lambda dumper, text: _represent_text(dumper, str.__str__(text)))
+_ManifestDumper.add_multi_representer(str, lambda dumper, text: _represent_text(dumper, str.__str__(text)))
 
 
 def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:

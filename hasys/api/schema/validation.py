@@ -318,8 +318,8 @@ class _Validator:
         group = self._state.group(ref.group)
         for field, message in farm_expansion.check_resource_fits_mode(member, group) if group is not None else ():
             yield Fault(ref, field, message)
-        for field, message in resource_kind(member).check_in_state(ref, member, self._state):
-            yield Fault(ref, field, message)
+        for field, message, *missing in resource_kind(member).check_in_state(ref, member, self._state):
+            yield Fault(ref, field, message, missing_group=missing[0] if missing else "")
 
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
         yield from self._check_group_member(ref)
@@ -339,7 +339,10 @@ class _Validator:
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
             if other and self._state.group(other) is None:
                 yield Fault(
-                    ref, f"spec.{field}", msg("api.group_not_found", "group {group!r} does not exist", group=other)
+                    ref,
+                    f"spec.{field}",
+                    msg("api.group_not_found", "group {group!r} does not exist", group=other),
+                    missing_group=other,
                 )
             elif field == "copy.group" and other:
                 yield from self._check_replica_monitor(ref, monitor.spec.copy)
@@ -372,6 +375,7 @@ class _Validator:
                     "group {group!r} does not exist: apply it first or in the same request",
                     group=ref.group,
                 ),
+                missing_group=ref.group,
             )
             return
         if group.metadata.HasField("deleting"):
@@ -400,7 +404,7 @@ class _Validator:
                 other=other,
                 group=ref.group,
             )
-            yield Fault(ref, "metadata.name", message + self._state.prune_hint(other, ref))
+            yield Fault(ref, "metadata.name", message + self._state.prune_hint(other, ref), is_self_contained=True)
 
     # ------------------------------------------------------------ start order
     def _changes_start_order(self, ref: Ref, obj: pb.Object) -> bool:
@@ -441,4 +445,5 @@ class _Validator:
                     "dependency cycle {cycle}: remove one dependency",
                     cycle=" -> ".join(cycle),
                 ),
+                is_self_contained=True,
             )

@@ -58,7 +58,9 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
         all_groups="author", administrators="user by fencing",
     ),
     "Author": Fields(all_groups="role name certificate person directory_groups"),
-    "OperationStatus": Fields("state message started finished duration epoch run job_wait_until job_wait_node"),
+    "OperationStatus": Fields(
+        "state message started finished duration epoch run job_wait_until job_wait_node group_was_moving"
+    ),
     # The result of a drill of visible groups.
     "RunResult": Fields("outcome exit_code exited output", administrators="reply progress_seconds"),
     "Node": Fields("metadata spec status"),
@@ -134,7 +136,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "ApplyResult": Fields("key action waits_for"),
     "DeleteResponse": Fields("resource_version"),
     "ListOperationsResponse": Fields("operations"),
-    "WhatIfResponse": Fields("refused message groups needs"),
+    "WhatIfResponse": Fields("refused message groups needs loss"),
     "ListMembersResponse": Fields("members cluster_id key_generation"),
     "MemberView": Fields("name role state addresses api_port raft_port lease_port site copies"),
     "ListTasksResponse": Fields("tasks"),

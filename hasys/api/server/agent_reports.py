@@ -15,7 +15,7 @@ from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, 
 from hasys.api.schema.node_steps.replies import (
     MAX_REPLY_BYTES,
     Answer,
-    too_large_message,
+    too_large,
 )
 from hasys.api.schema.proofs import proof_monitors
 from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large, replace_prose, set_prose
@@ -358,7 +358,7 @@ def _record_run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateM
     if machine.cluster_level < NODE_REPLIES:
         result.ClearField("reply")
     elif len(result.reply.encode()) > MAX_REPLY_BYTES:
-        result.reply = Answer("", too_large_message()).encode()
+        result.reply = Answer.of_error(too_large()).encode()
     if not result.outcome:
         set_prose(result, outcome=msg("api.run_ended", "ended"))
     _sanitize_reported_messages(result, new)

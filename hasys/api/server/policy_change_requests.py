@@ -20,7 +20,8 @@ from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import needs_agreed_ttl
-from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.errors import CodedRefusal, ConfigRefused, Refused
+from hasys.model.message_codes import Code
 from hasys.store import cluster_policy, last_node
 from hasys.store.state_machine import ClusterStateMachine
 
@@ -76,7 +77,7 @@ class PolicyChangePlanner:
         target = self._validated(requested or Mode(SAFE), name)
         for fault in check_replica_commands(self._machine.list("Command")) if target.policy == SAFE else ():
             if (group := self._machine.group(fault.ref.group)) and not group.status.assignment.stopped:
-                raise Refused(
+                raise CodedRefusal(
                     msg(
                         "api.removal_endangers_replica",
                         "without {node}, the cluster would have the policy safe, under which the service of {name} "
@@ -85,7 +86,8 @@ class PolicyChangePlanner:
                         node=name,
                         name=fault.ref,
                         group=fault.ref.group,
-                    )
+                    ),
+                    Code.DATA_NEEDS_THIRD_VOTER,
                 )
         if not record.absent:
             return record.aim_at(target, name)
@@ -166,7 +168,7 @@ class PolicyChangePlanner:
     def _check_objects(self, policy: str) -> None:
         objects = [obj for kind in ("Group", *RESOURCES) for obj in self._machine.list(kind)]
         for fault in check_two_node_replication(objects, self._machine, policy, self._machine.cluster_level):
-            raise Refused(concat(str(fault.ref), ": ", fault.message))
+            raise CodedRefusal(concat(str(fault.ref), ": ", fault.message), Code.DATA_NEEDS_THIRD_VOTER)
 
     def _check_level(self) -> None:
         if self._machine.cluster_level < cluster_level.POLICY_CHANGES:

@@ -123,6 +123,8 @@ class WhatIfService:
         set_prose(response, message=record.message)
         if response.refused:
             response.needs = await self._simulate(what_if.find_required_force_flag, requested, view)
+        if response.needs and not spec.accept_loss:
+            set_prose(response, loss=replicated_data.explain_loss(spec.node, view.groups[spec.group], view))
         await self._add_group_predictions(response, view, outcomes)
         return response
 
@@ -151,7 +153,7 @@ class WhatIfService:
             set_prose(entry, reason=outcome.reason, alone=outcome.redundancy_problem, obstacles=obstacles, gates=gates)
             if outcome.node in ("", outcome.current_node):
                 continue
-            set_prose(entry, differences=group.differences.get(outcome.node, ""))
+            set_prose(entry, differences=group.differences.get(outcome.node, ""), loss=outcome.loss)
             longest = self._max_move_duration(group, outcome, view)
             if (name, outcome.is_graceful) in durations:
                 entry.expected.CopyFrom(duration(durations[name, outcome.is_graceful]))

@@ -8,7 +8,7 @@ from typing import Any
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import fence_levels
-from hasys.api.schema.displayed_status import displayed_state_and_node
+from hasys.api.schema.displayed_status import resource_state_and_node
 from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.kinds.base import Column
 from hasys.api.schema.monitor_validation import monitor_type
@@ -54,12 +54,8 @@ def format_age(created: Timestamp, now: datetime) -> str:
     return f"{minutes}m{total % 60}s" if minutes else f"{total}s"
 
 
-def _state_and_node(resource: Any) -> tuple[str, str]:
-    return displayed_state_and_node(resource.status.state, resource.status.node, get_prose(resource.status, "message"))
-
-
 def _format_state(message: Any) -> str:
-    return "Deleting" if message.metadata.HasField("deleting") else _state_and_node(message)[0] or "Stopped"
+    return "Deleting" if message.metadata.HasField("deleting") else resource_state_and_node(message)[0] or "Stopped"
 
 
 def _format_failover_mode(group: pb.Group) -> str:
@@ -96,7 +92,7 @@ def _format_monitor_messages(monitor: pb.Monitor) -> str:
 _NAME = Column("NAME", lambda o: o.metadata.name)
 _GROUP = Column("GROUP", lambda o: o.metadata.group)
 _RESOURCE_STATUS = (
-    Column("NODE", lambda o: _state_and_node(o)[1]),
+    Column("NODE", lambda o: resource_state_and_node(o)[1]),
     Column("STATE", _format_state),
     Column("AFTER", lambda o: ",".join(o.spec.after), wide=True),
     Column("MESSAGE", lambda o: get_prose(o.status, "message"), wide=True),

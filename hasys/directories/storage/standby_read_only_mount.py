@@ -160,6 +160,10 @@ def unmount_in_namespace(path: str) -> None:
         call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
+class PathMissing(Refused):
+    """A replicated directory does not exist on this node. A rebuild of the replica would not help."""
+
+
 def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mounts: bool = False) -> None:
     """Raise :class:`Refused` if the path cannot be replicated.
 
@@ -169,7 +173,7 @@ def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mou
     try:
         status = os.lstat(path)
     except OSError as e:
-        raise Refused(
+        raise PathMissing(
             msg(
                 "directory_replica.path_missing",
                 "{path}: {output}; create the directory, or mount its disk, on this node too",

@@ -96,6 +96,7 @@ class Worker:
         self._error = ""
         self._has_open_failed = False
         """Whether the last attempt to open the replica has failed."""
+        self._is_path_missing = False
         self._reported_damage: set[str] = set()
         self._finding: Finding | None = None
         self._configured_directories: tuple[control_protocol.Directory, ...] = ()
@@ -255,7 +256,12 @@ class Worker:
             # The inspection can take minutes, and no other node may start unaware that this one has continued alone.
             notes = metadata if metadata and metadata.since else None
             return State(
-                Role.IDLE, notes=notes, trouble=self._error, progress=self._work.count, is_broken=self._has_open_failed
+                Role.IDLE,
+                notes=notes,
+                trouble=self._error,
+                progress=self._work.count,
+                is_broken=self._has_open_failed,
+                is_path_missing=self._has_open_failed and self._is_path_missing,
             )
         directories = opened.settings.directories
         if primary is None:
@@ -405,6 +411,7 @@ class Worker:
     def _retry_opening_replica(self, error: Refused | OSError) -> None:
         assert self._settings is not None
         self._is_opening, self._has_open_failed = False, True
+        self._is_path_missing = isinstance(error, standby_read_only_mount.PathMissing)
         if isinstance(error, ReplicaLostError):
             self._report_damage(str(error))
         paths = ", ".join(directory.path for directory in self._settings.directories)

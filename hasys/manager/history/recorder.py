@@ -15,7 +15,7 @@ from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.manager.outages.outage_store import OutageLog
-from hasys.model.coded_messages import iter_coded_messages
+from hasys.model.coded_messages import first_message
 from hasys.model.errors import HasysError, Unavailable
 from hasys.v1 import objects_pb2 as pb
 
@@ -77,7 +77,7 @@ class EventRecorder:
         named = pb.Event()
         named.CopyFrom(event)
         if event.regarding.kind == "Cluster":  # every user sees this event, but its cause names groups
-            set_prose(named, message=next(iter_coded_messages(get_prose(event, "message")), event.reason), cause="")
+            set_prose(named, message=first_message(get_prose(event, "message")) or event.reason, cause="")
         self._last_observation = max(event.time.ToMicroseconds(), self._last_observation + 1)
         named.metadata.name = f"m{self._last_observation}"
         named.metadata.created.CopyFrom(event.time)

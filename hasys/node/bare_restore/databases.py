@@ -8,12 +8,14 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 from hasys.api.client import Client
-from hasys.model.coded_messages import concat, iter_coded_messages, msg
-from hasys.model.errors import HasysError, Refused
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import HasysError
+from hasys.model.message_codes import Code
 from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.node.kit.layout import SettingsFile
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import CallFailed
 from hasys.workflows.postgresql.backup import set_up_backups
 from hasys.workflows.postgresql.lookup import find_database
 from hasys.workflows.postgresql.restore import Restore, choose_node, list_reachable_nodes
@@ -31,8 +33,8 @@ async def restore_database(cluster: Client, name: str, time: float | None, on_pr
     on_progress(msg("bare_restore.restoring_database", "restoring the database {name}", name=name))
     try:
         prepared = await job.prepare(cluster)
-    except Refused as error:
-        if all(part.code != "postgresql_restore.target_not_reached" for part in iter_coded_messages(str(error))):
+    except CallFailed as error:
+        if error.code != Code.TARGET_NOT_REACHED:
             raise
         job = Restore(database, node, RecoveryTarget())  # The whole archive is older than the target.
         prepared = await job.prepare(cluster)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from hasys.api.client import Client
 from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.manifest import Manifests
-from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.bare_restore import access, databases, stages
 from hasys.node.bare_restore.plan import Plan
@@ -106,7 +106,7 @@ class BareRestore:
                 self.cluster,
                 source.name,
                 source.snapshot.id,
-                lambda line: self.on_progress(_reword_progress(line, source.name)),
+                self.on_progress,
                 self.plan.request.time or 0.0,
             )
         for ref in layouts.databases(objects):
@@ -173,13 +173,3 @@ class BareRestore:
                     other=new,
                     names=list_names(names),
                 )
-
-
-def _reword_progress(line: str, group: str) -> str:
-    """Unlike in a restore in place, the servers have been changed already, and there is no service to stop."""
-    codes = {part.code for part in iter_coded_messages(line)}
-    if "data_restore.preparing" in codes:
-        return msg("bare_restore.fetching_data", "fetching the data of {group}", group=group)
-    if "cli_restore_database.installing" in codes:
-        return msg("bare_restore.writing_data", "writing the data of {group} to its directories", group=group)
-    return line

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from hasys.config import NodeConfig
+from hasys.conversion.records import replica_record_of
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.replicas.postgresql import two_node_record_file
+from hasys.resources.postgresql.control_data import is_data_incomplete
+from hasys.resources.postgresql.local_instance_discovery import find_cluster
+from hasys.v1 import objects_pb2 as pb
 
 
 def check_can_be_promoted(config: NodeConfig, group: str) -> None:
@@ -43,6 +49,16 @@ def check_in_sync(config: NodeConfig, group: str) -> None:
                     group=group,
                 )
             )
+
+
+def has_incomplete_data(config: NodeConfig, group: pb.Group, objects: Sequence[pb.Object]) -> bool:
+    """Return whether an interrupted clone or rewind keeps one of the group's databases from starting here."""
+    for database in (obj.postgresql for obj in objects if obj.postgresql.metadata.group == group.metadata.name):
+        record = replica_record_of(group.status.copies.get(database.metadata.name, pb.Copies()))
+        with suppress(HasysError, OSError):  # A failed inspection must not block the recovery.
+            if is_data_incomplete(find_cluster(database.spec.cluster), record, config.name):
+                return True
+    return False
 
 
 def end_wait_for_handover(config: NodeConfig, group: str) -> bool:

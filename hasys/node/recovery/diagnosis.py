@@ -13,7 +13,8 @@ from dataclasses import replace
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.reasons import group_reason
 from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
-from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model import compat
+from hasys.model.coded_messages import concat, msg
 from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.node.recovery import split_brain
@@ -27,15 +28,16 @@ from hasys.node.recovery.plan import (
     Situation,
     Step,
     data_loss,
+    describe_incomplete_data,
     inconsistent,
     nodes_off,
+    unavoidable_loss,
     with_data_times,
 )
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
-UNUSABLE_DATA_CODE = "postgresql.data_incomplete"
 _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 _APPLY_RECORD_PREFIX = "unfinished-apply."
 _MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
@@ -125,10 +127,6 @@ def _describe_starting_resources(group: api.GroupView) -> Iterator[str]:
 
 def _describe_serving(group: str, node: str) -> str:
     return msg("recover.serving", "{group} is running on {node}", group=group, node=node)
-
-
-def _reason_codes(group: api.GroupView) -> dict[str, dict[str, str]]:
-    return {message.code: message.arguments for message in iter_coded_messages(get_prose(group, "reason"))}
 
 
 class _Diagnosis:
@@ -292,6 +290,8 @@ class _Diagnosis:
                 plan.waits += (_describe(group), *_describe_starting_resources(group))
         elif not self._propose_start(group):
             plan.obstacles.append(_describe(group))
+            incomplete = map(describe_incomplete_data, self._nodes_with_incomplete_data(group))
+            plan.findings += (concat(group.name, ": ", text) for text in incomplete)
 
     def _propose_start(self, group: api.GroupView) -> bool:
         reason = group_reason(group)
@@ -303,18 +303,12 @@ class _Diagnosis:
             if is_new := any(map(self._propose_confirm_off, reason.nodes)):
                 self._plan.expected += self._lossy_steps(group)
             return is_new
-        if UNUSABLE_DATA_CODE in _reason_codes(
-            group
-        ):  # The group was forced to a replica that can never start, so no retry helps.
-            assignment = self._stored(group.name).status.assignment
-            if self._propose(*self._lossy_steps(group, unusable=assignment.node or assignment.last_node)):
-                return True
         accepted = list(self._accepted(group, Action.START, Action.RETRY, Action.SWITCHOVER))
         if safe := [replace(step, node=forecast.target) for step, forecast in accepted if not forecast.loss]:
             return self._propose(*safe)  # If all have failed, the fault is in the service, and force would not help.
         for step, forecast in accepted:
             if forecast.is_diverged:
-                risk = data_loss(group.name, forecast.target, forecast.loss)
+                risk = self._loss_risk(group, forecast.target, forecast.loss)
                 return self._propose(replace(step, node=forecast.target, risks=(risk,)))
         if reason.kind == ReasonKind.LAST_NODE_MODE_ENDING:
             self._plan.waits.append(_describe(group))
@@ -343,9 +337,23 @@ class _Diagnosis:
     def _candidates(self, group: api.GroupView) -> list[str]:
         return [name for name in sorted(group.nodes) if name in self._nodes and self._request.node in ("", name)]
 
+    def _nodes_with_incomplete_data(self, group: api.GroupView) -> list[str]:
+        replicas = (replica for resource in group.resources for replica in resource.database.replicas)
+        nodes = {replica.node for replica in replicas if replica.details.incomplete}
+        if compat.parse_incomplete_flag(get_prose(group, "reason")):
+            assignment = self._stored(group.name).status.assignment
+            nodes.add(assignment.node or assignment.last_node)
+        return sorted(nodes)
+
+    def _loss_risk(self, group: api.GroupView, node: str, cause: str) -> Risk:
+        """Advise starting another server only if one of the group's servers may be off."""
+        has_lost_node = any(name not in self._nodes or self._nodes[name].state == "Lost" for name in group.nodes)
+        return (data_loss if has_lost_node else unavoidable_loss)(group.name, node, cause)
+
     def _accepted(self, group: api.GroupView, *actions: Action) -> Iterator[tuple[Step, Forecast]]:
         """Yield the operations that the leader would accept, beginning with its own choice of the node."""
-        candidates = self._candidates(group)
+        incomplete = self._nodes_with_incomplete_data(group)  # It would accept these too, but the start would fail.
+        candidates = [name for name in self._candidates(group) if name not in incomplete]
         for step in (Step(action, group.name, node) for action in actions for node in ("", *candidates)):
             if (forecast := self._situation.forecasts.get(step)) and forecast.target in candidates:
                 yield step, forecast
@@ -361,10 +369,9 @@ class _Diagnosis:
                 )
                 yield replace(step, risks=(Risk(RiskKind.PRECONDITIONS, group.name, step.node, text),))
 
-    def _lossy_steps(self, group: api.GroupView, unusable: str = "") -> list[Step]:
+    def _lossy_steps(self, group: api.GroupView) -> list[Step]:
         """Return the step that starts the group from an outdated replica, unless the operator must choose."""
         forecasts = {step.node: forecast for step, forecast in self._accepted(group, Action.FAILOVER)}
-        forecasts.pop(unusable, None)
         nodes = [name for name, forecast in forecasts.items() if forecast.loss and self._nodes[name].state == "Ready"]
         if not nodes or any(Step(Action.FAILOVER, group.name, name) in self._request.tried for name in group.nodes):
             return []
@@ -389,7 +396,7 @@ class _Diagnosis:
             return []
         node, forecast = nodes[0], forecasts[nodes[0]]
         extra = [inconsistent(group.name, node)] if forecast.is_inconsistent else []
-        return [Step(Action.FAILOVER, group.name, node, risks=(data_loss(group.name, node, forecast.loss), *extra))]
+        return [Step(Action.FAILOVER, group.name, node, risks=(self._loss_risk(group, node, forecast.loss), *extra))]
 
     # ------------------------------------------------------------ without a majority
     def _diagnose_without_majority(self) -> None:

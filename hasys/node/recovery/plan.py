@@ -211,6 +211,27 @@ def data_loss(group: str, node: str, cause: str = "") -> Risk:
     return Risk(RiskKind.DATA_LOSS, group, node, text)
 
 
+def unavoidable_loss(group: str, node: str, cause: str) -> Risk:
+    """Return the warning of :func:`data_loss` for a group of which every server is on."""
+    text = msg(
+        "recover.unavoidable_loss",
+        "{group}: whatever clients saved that has not reached {node} WILL BE LOST ({cause}).",
+        group=group,
+        node=node,
+        cause=cause,
+    )
+    return Risk(RiskKind.DATA_LOSS, group, node, text)
+
+
+def describe_incomplete_data(node: str) -> str:
+    return msg(
+        "recover.incomplete_data",
+        "the database on {node} cannot start, because its rebuild was interrupted; the data must come from another "
+        "server or from a backup",
+        node=node,
+    )
+
+
 def inconsistent(group: str, node: str) -> Risk:
     text = msg(
         "recover.inconsistent",

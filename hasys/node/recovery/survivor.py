@@ -38,6 +38,10 @@ _POLL_SECONDS = 0.1
 _STATUS_TIMEOUT_SECONDS = 4.0
 
 
+class OthersRespond(Refused):
+    """Enough members respond to form a majority, so this node must not serve alone by any means."""
+
+
 @dataclass(frozen=True, slots=True)
 class ContinuationPlan:
     """What the operator must know and confirm before this node continues alone."""
@@ -145,7 +149,7 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     responding = {member.name for member in others if find_running_member([member], config.name)}
     guard = _query_guard(config)
     if guard["lease"]["valid"] or (members.voters == (config.name,) and not fallback):
-        raise Refused(
+        raise OthersRespond(
             msg("survivor.has_quorum", "the cluster has quorum, so {node} need not continue alone", node=me.name)
         )
     responding |= grpc_event_loop.run(_fetch_heard_members(config)) & {member.name for member in others}
@@ -154,7 +158,7 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     informants = _find_informants(config, [member for member in others if member.name in responding], journal.term)
     voters = responding.difference(informants)
     if voters and len({config.name, *voters} & {*members.voters}) >= members.majority:
-        raise Refused(
+        raise OthersRespond(
             msg(
                 "peer_replacement.peer_answers",
                 "{node} still responds, so nothing was changed; power it off, wait a few seconds, and run the command "

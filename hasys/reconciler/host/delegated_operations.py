@@ -34,7 +34,7 @@ from hasys.api.schema.node_steps.replies import (
     REPLY_FILE_VARIABLE,
     WHOLE_OUTPUT_BYTES,
     Answer,
-    too_large_message,
+    too_large,
     write_reply,
 )
 from hasys.api.schema.operation_validation import drilled_groups
@@ -42,7 +42,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import HasysError, Refused
+from hasys.model.errors import HasysError, Refused, code_of
 from hasys.model.output_decoding import decode_output
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
 from hasys.reconciler.drills.coordinator import DrillInconclusive
@@ -223,7 +223,7 @@ class CommandExecutor:
         return StepDeadline(timeout, probe, None, partial(self._report_progress, name))
 
     async def _run_step(self, call: StepCall[Any], how: InAgent, timeout: float, as_answer: bool) -> pb.RunResult:
-        step, output = call.step, ""
+        step, output, code = call.step, "", ""
         try:
             with anyio.move_on_after(timeout if how.describe_timeout else None) as scope:
                 is_drill = step is group_steps.drill
@@ -243,12 +243,13 @@ class CommandExecutor:
             outcome, error, output = how.done, str(e), str(e)
         except HasysError as e:
             outcome = error = str(e)
+            code = code_of(e)
         except Exception as e:  # Do not affect the groups on this node.
             log.exception("unexpected error in %s", call.command)
             outcome = error = msg(
                 "agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e
             )
-        reply = Answer("", error).encode() if as_answer else ""
+        reply = Answer("", error, code).encode() if as_answer else ""
         return _build_result(outcome, exited=True, exit_code=1, output=output, reply=reply)
 
     async def _run_drill(self, timeout: float, groups: Sequence[str], from_backup: bool) -> None:
@@ -309,7 +310,7 @@ class CommandExecutor:
         """Return an answer with the whole output of a program, or "" if the end that a result includes is all of it."""
         data, size = read_or_empty(file), self._outputs.received_bytes(file)
         if size > MAX_REPLY_BYTES:
-            return Answer("", too_large_message()).encode()
+            return Answer.of_error(too_large()).encode()
         if len(data) < size:
             lost = msg(
                 "node_call.output_lost", "cannot save the output in {path}; free some space there", path=file.parent

@@ -199,6 +199,7 @@ class PromotableInstanceManager(ReplicaManager):
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:
-        status = pb.CopyStatus(state=state)
+        is_held = state == "Broken" and ref in self._instances and self._instances[ref].is_held_for_quarantine
+        status = pb.CopyStatus(state=state, held_for_quarantine=is_held)
         set_reported_prose(status, message=message)
         self._reporter.set_replica_status(ref, status)

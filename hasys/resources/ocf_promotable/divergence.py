@@ -89,10 +89,15 @@ class DivergedData:
             raise self._hold(error) from None
         self._held_term = self._waived_term = 0
 
+    @property
+    def is_held(self) -> bool:
+        """Whether the copy has failed, so that :meth:`give_up` would have an effect."""
+        return bool(self._held_term)
+
     def give_up(self) -> bool:
         """Let the instance follow without the copy that has failed, and return whether one has."""
         self._waived_term = self._held_term
-        return bool(self._held_term)
+        return self.is_held
 
     async def forget(self) -> None:
         with suppress(OSError):

@@ -244,6 +244,10 @@ class Instance:
             if not service.local.is_running and is_due and (self.has_primary or self._is_cold_start):
                 await self._start()
 
+    @property
+    def is_held_for_quarantine(self) -> bool:
+        return self._diverged_data.is_held
+
     def give_up_diverged_data(self) -> None:
         """Follow the primary now, if only a failed quarantine prevents that."""
         if self.has_primary and self._diverged_data.give_up():

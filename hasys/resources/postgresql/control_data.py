@@ -17,7 +17,7 @@ from pathlib import Path
 
 from hasys.config.state import records
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import DatabaseHistory
+from hasys.model.database_replica_record import DatabaseHistory, ReplicaRecord
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file, write_record
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -197,6 +197,12 @@ def is_rebuild_incomplete(cluster: PostgresCluster, marker: ReplicaMarker) -> bo
     return marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING) and (
         not marker.line or (cluster.data / "backup_label").exists()
     )
+
+
+def is_data_incomplete(cluster: PostgresCluster, record: ReplicaRecord, node: str) -> bool:
+    """Return whether an interrupted clone or rewind keeps the replica on this node from being promoted."""
+    # Older versions did not record the success of a rebuild, but the synchronous standby has completed it.
+    return record.partner != node and is_rebuild_incomplete(cluster, read_marker(cluster))
 
 
 def _marker_path(cluster: PostgresCluster) -> Path:

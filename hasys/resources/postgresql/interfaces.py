@@ -111,6 +111,8 @@ class ReplicaStatus:
     """For a standby, the bytes of WAL that the primary has written and that have not arrived yet."""
     age: float = 0.0
     """For a standby, the age of its data in seconds."""
+    has_invalid_settings: bool = False
+    """For a broken standby, whether the cause is in its settings and not in its data."""
 
     def with_(self, **changes: object) -> ReplicaStatus:
         return replace(self, **changes)  # type: ignore[arg-type]

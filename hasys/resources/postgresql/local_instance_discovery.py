@@ -45,6 +45,10 @@ _QUERIED_SETTINGS = (
 )
 
 
+class SettingsError(PermanentError):
+    """PostgreSQL rejects its settings. A rebuild of the replica would not help."""
+
+
 @dataclass(slots=True)
 class PostgresCluster:
     """The paths and settings of a cluster, as PostgreSQL itself reads them.
@@ -276,7 +280,7 @@ def _query_settings(bin_dir: Path, config_dir: Path, user: str, names: Iterable[
         output = " ".join(_LOG_PREFIX.sub("", line) for line in lines[-2:]) or msg(
             "postgresql.no_error_output", "no error message"
         )
-        raise PermanentError(
+        raise SettingsError(
             msg(
                 "postgresql.settings_unreadable",
                 "cannot read the configuration in {path}: {output}",

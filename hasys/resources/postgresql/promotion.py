@@ -183,6 +183,7 @@ class PrimaryRole:
             )
             await context.server.ensure_stopped()
             await context.cluster.threads.run(context.cluster.refresh)
+            await context.check_data_is_complete(record)
             await context.cluster.threads.run(self._check_data_is_promotable, record)
             context.wal_obstacle = await free_wal_space(context) if record.primary else ""
             await context.cluster.threads.run(context.settings.write_persistent)
@@ -235,8 +236,7 @@ class PrimaryRole:
                     path=cluster.data,
                 )
             )
-        # Older versions did not record the success of a rebuild, but the synchronous standby has completed it.
-        if control_data.is_rebuild_incomplete(cluster, marker) and record.partner != self._context.node:
+        if control_data.is_data_incomplete(cluster, record, self._context.node):
             raise PermanentError(
                 msg(
                     "postgresql.data_incomplete",

@@ -28,7 +28,7 @@ from hasys.resources.postgresql.backup.primary import manage_backups
 from hasys.resources.postgresql.backup.standby import support_backups
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.monitor import monitor_configuration
-from hasys.resources.postgresql.configuration.repair import explain_failed_start
+from hasys.resources.postgresql.configuration.repair import explain_invalid_settings
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.full_wal_disk import free_wal_space
 from hasys.resources.postgresql.handover.detach import detach
@@ -37,7 +37,7 @@ from hasys.resources.postgresql.handover.standby import StandbyHandover
 from hasys.resources.postgresql.handover.state import remove_handover
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
-from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, SettingsError
 from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.rebuild import rebuild_replica
@@ -188,7 +188,7 @@ class PostgresReplica:
             await self.restorer.finish_installation()
             await StandbyHandover(self._context, get_primary).run(partial(self._context.restarter.run, run_role))
         except PermanentError as e:
-            self._context.set_state(ReplicaState.BROKEN, str(e))
+            self._context.set_state(ReplicaState.BROKEN, str(e), has_invalid_settings=isinstance(e, SettingsError))
             raise
 
     async def follow_version_change(self, change: MajorVersionChange | None) -> None:
@@ -251,7 +251,7 @@ class PostgresReplica:
             await handover.run(partial(context.restarter.run, run_role), wait_for_permit)
         except StartFailed as e:
             await context.config_sharing.record_failed_start()
-            result = ServiceExit(await explain_failed_start(context, str(e)), e.code)
+            result = ServiceExit(await explain_invalid_settings(context) or str(e), e.code)
         except QueryFailed as e:
             result = await self._diagnose_and_kill_server(e, may_kill)
         except OSError as e:

@@ -7,6 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.backup.ownership import StanzaOwnership
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.sharing import ConfigSharing
@@ -67,6 +69,14 @@ class ReplicaContext:
         with suppress(OSError):  # The periodic refresh of the settings tries again.
             if await self.cluster.threads.run(lambda: self.settings.rely_on_slots(enabled=enabled)):
                 self.server.reload()
+
+    async def check_data_is_complete(self, record: ReplicaRecord) -> None:
+        """Report whether an interrupted clone or rewind rules out a promotion, so that no command advises one."""
+        is_incomplete = await self.cluster.threads.run(control_data.is_data_incomplete, self.cluster, record, self.node)
+        self.report_incomplete_data(is_incomplete)
+
+    def report_incomplete_data(self, is_incomplete: bool) -> None:
+        self.details.set("incomplete", pb.PostgreSQLReplica(incomplete=is_incomplete))
 
     def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
         """Update the status, and call ``on_change`` if a reported field has changed.

@@ -30,11 +30,12 @@ from hasys.resources.postgresql.config_maintenance import (
     refresh_standby_config,
     restore_managed_precedence,
 )
-from hasys.resources.postgresql.configuration.repair import explain_failed_start
+from hasys.resources.postgresql.configuration.repair import explain_invalid_settings
 from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.divergence import PreservationScope
 from hasys.resources.postgresql.full_wal_disk import free_wal_space
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.local_instance_discovery import SettingsError
 from hasys.resources.postgresql.locales import find_missing_locale
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState, UpstreamUnavailable
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -189,7 +190,8 @@ class StandbyRole:
                 await self._context.server.kill()
                 await self._context.config_sharing.record_failed_start()
                 if self._failed_starts >= MAX_FAILURES:
-                    raise PermanentError(await explain_failed_start(self._context, str(e))) from None
+                    error = await explain_invalid_settings(self._context)
+                    raise SettingsError(error) if error else PermanentError(str(e)) from None
                 self._context.set_state(ReplicaState.STARTING, str(e))
             await anyio.sleep(POLL_SECONDS)
 
@@ -207,6 +209,7 @@ class StandbyRole:
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
+        await context.check_data_is_complete(self._store.record)
         try:
             primary = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
         except UpstreamUnavailable:
@@ -436,6 +439,7 @@ class StandbyRole:
     async def _start_standby_server(self, peer: Peer) -> None:
         context = self._context
         context.set_state(ReplicaState.STARTING)
+        context.report_incomplete_data(False)
         self._may_have_marker, self._recovery_activity = True, ("", 0.0)
         await context.cluster.threads.run(self._write_standby_config_files)
         await self._slots.install_staged()

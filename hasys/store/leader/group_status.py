@@ -8,7 +8,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import group_backups, proofs, protobuf_time_conversion
 from hasys.api.schema.adoption_view import summarize_adoption
-from hasys.api.schema.displayed_status import displayed_state_and_node
+from hasys.api.schema.displayed_status import resource_state_and_node
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import covers_node, monitor_type, monitored_nodes
 from hasys.api.schema.node_fencing import explain_missing_fencing
@@ -124,9 +124,9 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
     if not assignment.node and not assignment.previous_node:
         result.state = "Stopped"
     elif is_current:
-        message = get_prose(status, "message")
-        result.state, result.node = displayed_state_and_node(status.state or "Unknown", status.node, message)
-        set_prose(result, message=message)
+        state, result.node = resource_state_and_node(stored)
+        result.state = state or "Unknown"
+        set_prose(result, message=get_prose(status, "message"))
         result.servers.update(status.servers)
     else:
         result.node, result.state = assignment.node, "Unknown"

@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
-from hasys.model.coded_messages import concat, iter_coded_messages, msg
-from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model import compat
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown, code_of
+from hasys.model.message_codes import Code
 from hasys.model.placement_records import NodeState, Phase
 from hasys.util.commands import IdleTimeout
 from hasys.util.waiting import Attempts
@@ -236,8 +238,7 @@ async def _check_data_suits_remaining_members(client: Client, name: str) -> None
     try:
         await client.remove_member(name)
     except Refused as refusal:
-        codes = (message.code for message in iter_coded_messages(refusal.args[0]))
-        if any(code.startswith(("validation.", "api.removal_endangers_replica")) for code in codes):
+        if code_of(refusal) == Code.DATA_NEEDS_THIRD_VOTER or compat.is_data_unsuitable(str(refusal)):
             raise
 
 

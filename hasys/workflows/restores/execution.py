@@ -13,8 +13,8 @@ from hasys.api.schema.config_file_start_order import predecessors
 from hasys.api.schema.node_steps import restore_steps
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.prose_fields import get_prose
-from hasys.model import cluster_level
-from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model import cluster_level, compat
+from hasys.model.coded_messages import msg
 from hasys.model.data_restore import (
     ACCEPTED,
     INSTALLING,
@@ -52,7 +52,6 @@ OPTIONAL_BACKUP_SECONDS = 300.0
 """The time by which a backup of the damaged data may delay a restore that also keeps that data in the quarantine."""
 STOP_RETRY_SECONDS = 60.0
 LAST_PHASE_SECONDS = 60.0
-_MOVING_CODES = ("placement.already_moving", "placement.already_stopping")
 _Result = TypeVar("_Result")
 _Operation = pb.OperationSpec
 
@@ -61,8 +60,15 @@ class GroupRestore:
     """Carries out a plan. Both methods can be repeated, and raise ``HasysError``."""
 
     def __init__(
-        self, plan: Plan, on_progress: ProgressCallback = ignore_progress, software: SoftwarePlan | None = None
+        self,
+        plan: Plan,
+        on_progress: ProgressCallback = ignore_progress,
+        software: SoftwarePlan | None = None,
+        *,
+        is_new_group: bool = False,
     ) -> None:
+        self._is_new_group = is_new_group
+        """Whether the group was created for this restore, so that it has neither data to keep nor a service to stop."""
         self._software = software or SoftwarePlan(plan.subject.name, plan.source.backup)
         self._plan, self._group, self._on_progress = plan, plan.subject.name, on_progress
         self._needs_exact_backup = False
@@ -80,7 +86,9 @@ class GroupRestore:
         if plan.subject.is_unfinished:  # The service is down, and the attempts to finish would get in the way.
             await self._stop(cluster)
         self._on_progress(
-            msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node)
+            msg("bare_restore.fetching_data", "fetching the data of {group}", group=self._group)
+            if self._is_new_group
+            else msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node)
         )
         prepared: Prepared = await _request(
             cluster, plan.node, restore_steps.prepare(self._group, plan.source), self._on_fetch
@@ -128,7 +136,9 @@ class GroupRestore:
         if subject.active in subject.reachable and await self._is_done_on(cluster, subject.active):
             return subject.active
         self._on_progress(
-            msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
+            msg("bare_restore.writing_data", "writing the data of {group} to its directories", group=self._group)
+            if self._is_new_group
+            else msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
         )
         tracking, failure = track_command(cluster, self._group, COMMAND, plan.remedy or self._format_command_line()), ""
         async with renewing_stop(cluster, self._group, COMMAND):
@@ -291,7 +301,7 @@ class GroupRestore:
             ).status
             if status.state == "Succeeded":
                 return
-            if not any(item.code in _MOVING_CODES for item in iter_coded_messages(get_prose(status, "message"))):
+            if not (status.group_was_moving or compat.parse_moving_flag(get_prose(status, "message"))):
                 break
         raise OperationFailed(get_prose(status, "message"))
 
@@ -322,7 +332,9 @@ async def restore_group(
         subject, resources=tuple(item for item in subject.resources if not isinstance(item, pb.PostgreSQL))
     )
     snapshot = select_snapshot(await read_snapshots(cluster, subject, subject.choose_node()), backup_id=backup)
-    restore = GroupRestore(replace(plan_restore(subject, snapshot, until), can_undo=False), on_progress)
+    restore = GroupRestore(
+        replace(plan_restore(subject, snapshot, until), can_undo=False), on_progress, is_new_group=True
+    )
     await restore.prepare(cluster, backs_up=False)
     await restore.install(cluster)
 

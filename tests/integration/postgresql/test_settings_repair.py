@@ -8,7 +8,6 @@ import pytest
 from anyio import to_thread
 
 from hasys.model.errors import Refused
-from hasys.model.replica_rebuild import with_rebuild_advice
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.configuration import actions, repair, trial_start, validation
 from tests.integration.postgresql.single_server import MARKS, SingleServer, single_server
@@ -69,15 +68,14 @@ async def test_a_failed_start_names_the_command_that_corrects_the_setting(
     monkeypatch.setattr(repair, "DIAGNOSIS_TIMEOUT_SECONDS", 100)
     context, auto = node.replica.context, node.data / "postgresql.auto.conf"
     auto.write_text("ssl_ciphers = 'nonsense'\nwork_mem = '5MB'\n")
-    reason = await repair.explain_failed_start(context, "exited")
+    reason = await repair.explain_invalid_settings(context)
     assert has_message(reason, "postgresql_config.prevents_start")
-    assert with_rebuild_advice(reason, "db", "n1") == reason
     for name, error in (("work_mem", "cipher"), ("ssl_cifers", "not the name")):
         with pytest.raises(Refused, match=error):
             await actions.repair_settings(context, {name: None}, node_only=False)
     await actions.repair_settings(context, {"ssl_ciphers": None, "jit": None}, node_only=False)
     assert auto.read_text() == "work_mem = '5MB'\n"
-    assert await repair.explain_failed_start(context, "exited") == "exited"
+    assert await repair.explain_invalid_settings(context) == ""
 
 
 @pytest.mark.deep

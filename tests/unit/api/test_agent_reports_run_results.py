@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.node_steps.replies import MAX_REPLY_BYTES, Answer, too_large_message
+from hasys.api.schema.node_steps.replies import MAX_REPLY_BYTES, Answer, too_large
 from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report_mutations
 from hasys.conversion.placement_input import operation_of
 from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
@@ -67,7 +67,7 @@ def test_reply_is_stored_whole_and_only_from_its_level(monkeypatch: pytest.Monke
     for level, reply, expected in (
         (NODE_REPLIES - 1, "x", ""),
         (NODE_REPLIES, largest, largest),
-        (NODE_REPLIES, largest + "x", Answer("", too_large_message()).encode()),
+        (NODE_REPLIES, largest + "x", Answer.of_error(too_large()).encode()),
     ):
         monkeypatch.setattr(ClusterStateMachine, "cluster_level", level)
         _, (mutation,) = report(log, reply=reply)

@@ -10,10 +10,12 @@ import pytest
 from hasys.api.client.caller_certificate_identity import ADMIN, Caller
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
+from hasys.api.schema.reasons import group_reason, redundancy_reason
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.what_if_service import WhatIfService, last_move_durations, last_start_durations
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import NotFound
+from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.timing import PROFILES
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.cluster_status_builder import StatusBuilder
@@ -91,6 +93,15 @@ async def test_losing_majority_is_predicted_to_stop_every_group() -> None:
         assert web.reason == english("placement.quorum_depends_on_node", node="n1") + ": " + english(
             "placement.voters_unreachable", names="n2, w"
         )
+
+
+async def test_status_has_typed_reasons_that_need_no_text() -> None:
+    async with running_controllers() as env:
+        (web,) = (await make_service(env))._status().groups
+        web.ClearField("codes")
+        assert redundancy_reason(web) == Reason(ReasonKind.VOTERS_UNREACHABLE, ("n2", "w"))
+        assert web.HasField("typed_reason")
+        assert group_reason(web) == NO_REASON
 
 
 async def test_unplugging_needs_reported_interface_and_only_link_isolates_node() -> None:

@@ -8,13 +8,15 @@ from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import (
     parse_command,
 )
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.replica_rebuild import RebuildRequest, with_rebuild_advice
+from hasys.model.replica_rebuild import RebuildRequest
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.replica_rebuild import plan_rebuild
 from tests.support.messages import has_message, pattern
+from tests.support.store.replica_views import build_views
 
 
 def cluster_objects(
@@ -86,5 +88,13 @@ def test_command_that_a_user_typed_is_not_a_request() -> None:
 
 def test_rebuild_is_not_advised_for_a_directory_that_does_not_exist() -> None:
     missing = msg("directory_replica.path_missing", "{path}: {output}", path="/srv/files", output="not found")
-    assert with_rebuild_advice(missing, "files", "n2") == missing
-    assert has_message(with_rebuild_advice("damaged", "files", "n2"), "replica_rebuild.advice")
+
+    def has_advice(message: str, *, path_missing: bool = False) -> bool:
+        report = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy(path_missing=path_missing))
+        set_prose(report, message=message)
+        _, view = build_views(n1=pb.CopyStatus(state="Writing"), n2=report)
+        return has_message(get_prose(view, "why"), "replica_rebuild.advice")
+
+    assert has_advice("damaged")
+    assert not has_advice("not found", path_missing=True)
+    assert not has_advice(missing), "an older agent sends only the message"

@@ -44,8 +44,7 @@ def test_resource_of_other_nodes_is_not_shown_as_running() -> None:
     set_prose(view, message=ONLY_ON_DR1)
     assert next(line for line in render(status) if "VirtualIP" in line).split()[2:4] == ["Stopped", "-"]
 
-    address = pb.VirtualIP(status=pb.ResourceStatus(state="Running", node="n1"))
-    set_prose(address.status, message=ONLY_ON_DR1)
+    address = pb.VirtualIP(spec=pb.VirtualIPSpec(nodes=["dr1"]), status=pb.ResourceStatus(state="Running", node="n1"))
     headings, (row,) = build_table("VirtualIP", [address], wide=False)
     assert (row[headings.index("STATE")], row[headings.index("NODE")]) == ("Stopped", "-")
 

@@ -117,7 +117,8 @@ def summarize(plan: Plan) -> str:
 ALL, WEB, TO_N2 = Request(), Request("web"), Request("web", "n2")
 RETRIED = Request(tried=[Step(Action.RETRY, "web", "n1")])
 MAY_HOLD = Reason(ReasonKind.LOST_NODE_UNCONFIRMED, ("n1",))
-UNUSABLE = reason(diagnosis.UNUSABLE_DATA_CODE)
+UNUSABLE = reason("postgresql.data_incomplete")
+INCOMPLETE_ON_N1 = [{"database": {"replicas": [{"node": "n1", "details": {"incomplete": True}}]}}]
 BOTH_LOSE = "Failover:n1! Failover:n2!"
 CASES = {
     "running": (cluster("Running", "Switchover:n2"), TO_N2, "nothing"),
@@ -140,6 +141,16 @@ CASES = {
         "Failover n2 DataLoss",
     ),
     "only unusable data": (cluster("Failed", "Retry:n1 Failover:n2!", n2="Lost", why=UNUSABLE), RETRIED, "stuck"),
+    "incomplete data is not forced": (
+        cluster("Blocked", "Failover:n1!", n2="Lost", resources=INCOMPLETE_ON_N1),
+        ALL,
+        "stuck",
+    ),
+    "incomplete data is not retried": (
+        cluster("Failed", "Retry:n1 Failover:n1 Failover:n2!", resources=INCOMPLETE_ON_N1),
+        ALL,
+        "Failover n2 DataLoss",
+    ),
     "older leader": (
         cluster("Blocked", why=reason("placement.remote_takeover_possible", names="a, b")),
         ALL,
@@ -279,10 +290,11 @@ def test_safest_step_is_chosen(name: str) -> None:
 
 
 def test_held_instance_is_found_and_its_node_is_asked_to_skip_the_quarantine(monkeypatch: pytest.MonkeyPatch) -> None:
-    status, error = cluster("Running").status, reason(observation.HELD_CODE, group="web")
+    status, error = cluster("Running").status, "no space"
     assert status is not None
     obj = pb.Object(ocf_resource={"metadata": {"group": "web", "name": "server"}})
     set_prose(obj.ocf_resource.status.copies["n2"], message=error)
+    obj.ocf_resource.status.copies["n2"].held_for_quarantine = True
     set_prose(obj.ocf_resource.status.copies["n1"], message="another error")
     set_prose(status.groups[0].resources.add(kind="OcfResource"), message=error)
     client, call_step = Mock(list=AsyncMock(return_value=Mock(objects=[obj]))), AsyncMock()
@@ -292,6 +304,12 @@ def test_held_instance_is_found_and_its_node_is_asked_to_skip_the_quarantine(mon
     command._execute(None, 1, Step(Action.SKIP_QUARANTINE, "web", "n2"))
     _, node, call, _ = call_step.call_args.args
     assert (node, parse_command(call.command)) == ("n2", group_steps.skip_quarantine("web"))
+
+
+@pytest.mark.parametrize(("n1", "code"), [("Lost", "recover.data_loss"), ("Ready", "recover.unavoidable_loss")])
+def test_warning_advises_starting_only_a_server_that_may_be_off(n1: str, code: str) -> None:
+    (step,) = diagnosis.diagnose(cluster("Blocked", "Failover:n2!", n1=n1), ALL).steps
+    assert has_message(step.risks[0].text, code, node="n2")
 
 
 def test_remedy_is_split_without_a_shell() -> None:

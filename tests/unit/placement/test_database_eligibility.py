@@ -47,6 +47,7 @@ def test_failover_goes_to_the_preferred_standby(acknowledgements):
     assert not explain_not_redundant(cluster.view().groups["db"], cluster.view())
     prediction = what_if.predict_node_loss("n1", cluster.view())["db"]
     assert has_message(prediction.reason, "placement.prediction_asynchronous") == (acknowledgements == 0)
+    assert bool(prediction.loss) == (acknowledgements == 0)
     cluster.lost = {"n1"}
     cluster.step()
     assert cluster.record.assignment.node == prediction.node == "n2"

@@ -145,6 +145,7 @@ def test_a30_lost_redundancy_is_reported_with_reason_once_stable() -> None:
 def test_dependence_on_the_majority_has_a_typed_reason(is_needed: bool, is_connected: bool, expected: Reason) -> None:
     witness = with_changes(Node("w", Role.WITNESS), connected=is_connected)
     view = serving_view(SINCE, with_changes(healthy_node("n2", SINCE), connected=True), witness, needed=is_needed)
+    view = replace(view, now=SINCE)
     problem = explain_not_redundant(view.groups["web"], view)
     assert classify_problem(problem, view.groups["web"], view) == expected == compat.derive_reason(problem)
 

@@ -185,3 +185,9 @@ def test_progress_does_not_delay_the_fence_after_a_fault() -> None:
     assert is_fenced(decide_for(group, SWITCHOVER, disk_failed=True))
     failures = {"n1": GroupFailureRecord(epoch=1, message="crashed")}
     assert is_fenced(decide_for(replace(group, record=replace(group.record, failures=failures))))
+
+
+def test_refusal_says_that_the_group_was_moving() -> None:
+    stop = Operation("stop", OperationType.STOP, group="db", since=NOW)
+    record = decide_for(moving_group(), stop).operations["stop"]
+    assert (record.state, record.group_was_moving) == (OperationState.FAILED, True)

@@ -16,6 +16,9 @@ if TYPE_CHECKING:
     from hasys.api.schema.field_rules import Problem
     from hasys.api.schema.post_apply_state_checks import PendingState
 
+MissingReference = tuple[str, str, str]
+"""A problem, followed by the group that is missing or lacks the resource to which the field refers."""
+
 
 class Ref(NamedTuple):
     """The identity of an object. ``group`` is empty for objects that do not belong to a group."""
@@ -131,7 +134,7 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Fill in the defaults of an applied resource that depend on its stored version or on the cluster level."""
     check_spec: Callable[[ResourceT], Iterable[Problem]] = lambda resource: ()
     """Yield the contradictions between fields that are individually valid."""
-    check_in_state: Callable[[Ref, ResourceT, PendingState], Iterable[Problem]] = lambda ref, resource, state: ()
+    check_in_state: Callable[[Ref, ResourceT, PendingState], Iterable[Problem | MissingReference]] = lambda *_: ()
     """Yield the conflicts between a valid resource and the other objects."""
     check_group: Callable[[Mapping[Ref, Resource]], Iterable[tuple[Ref, str, str]]] | None = None
     """Yield the problems among the resources of a group that has this kind, whenever a member is applied."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.base import Column, Ref, ResourceKind, RestartRole
+from hasys.api.schema.kinds.base import Column, MissingReference, Ref, ResourceKind, RestartRole
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -43,7 +43,7 @@ def _check_spec(pooler: pb.Pooler) -> Iterator[Problem]:
             yield f"spec.settings.{name}", msg("validation.pooler_setting_not_one_line", "must be one line of text")
 
 
-def _check_against_state(ref: Ref, pooler: pb.Pooler, state: PendingState) -> Iterator[Problem]:
+def _check_against_state(ref: Ref, pooler: pb.Pooler, state: PendingState) -> Iterator[Problem | MissingReference]:
     spec = pooler.spec
     group, database_group = state.group(ref.group), state.group(spec.database_group)
     if database_group is None or Ref("PostgreSQL", spec.database_group, spec.database) not in state.resources_of_group(
@@ -57,6 +57,7 @@ def _check_against_state(ref: Ref, pooler: pb.Pooler, state: PendingState) -> It
                 group=spec.database_group,
                 name=spec.database,
             ),
+            spec.database_group,
         )
     elif group is not None and (
         others := {node.name for node in group.spec.nodes} - {node.name for node in database_group.spec.nodes}

@@ -8,15 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from types import NoneType
 from typing import Any, cast
 
 from hasys.api.schema.node_steps.base import NodeStep, Reply
 from hasys.api.schema.node_steps.formats import FORMAT_ERRORS, JSON
-from hasys.model.coded_messages import iter_coded_messages, msg
-from hasys.model.errors import HasysError, Refused
+from hasys.model.coded_messages import msg
+from hasys.model.errors import CodedRefusal, HasysError, Refused, code_of
+from hasys.model.message_codes import Code
 from hasys.v1 import objects_pb2 as pb
 
 MAX_REPLY_BYTES = 64 * 1024
@@ -34,33 +35,36 @@ class Answer:
     text: str
     """The reply in the step's format, or the whole output of a program."""
     error: str = ""
+    code: str = field(default="", metadata={"omit_empty": True})
+    """The :class:`Code` of the error, if it has one."""
+
+    @classmethod
+    def of_error(cls, error: Exception) -> Answer:
+        return cls("", str(error), code_of(error))
 
     def encode(self) -> str:
         """Return the answer as JSON. One that is too large becomes an error."""
         encoded = JSON.write(self)
-        return encoded if len(encoded) <= MAX_REPLY_BYTES else Answer("", too_large_message()).encode()
+        return encoded if len(encoded) <= MAX_REPLY_BYTES else Answer.of_error(too_large()).encode()
 
 
-def too_large_message() -> str:
-    return msg(
+def too_large() -> Refused:
+    text = msg(
         "node_call.reply_too_large",
         "the command has run, but its reply is larger than the limit of {size} KiB",
         size=MAX_REPLY_BYTES // 1024,
     )
+    return CodedRefusal(text, Code.REPLY_LOST)
 
 
 def _needs_upgrade() -> Refused:
-    return Refused(
+    return CodedRefusal(
         msg(
             "node_call.reply_needs_upgrade",
             "the command has run, but its reply is larger than 4 KiB; upgrade hasys on every member and on the client",
-        )
+        ),
+        Code.REPLY_LOST,
     )
-
-
-def is_about_reply(error: str) -> bool:
-    """Return whether an error concerns only the reply, so that the step itself may have had its full effect."""
-    return any(message.code.startswith("node_call.reply_") for message in iter_coded_messages(error))
 
 
 def shorter_lengths(length: int) -> Iterator[int]:
@@ -77,7 +81,7 @@ def write_reply(step: NodeStep[..., Any], reply: object, *, as_answer: bool) -> 
             text = JSON.write(Answer(text))
         if len(text.encode()) < (MAX_REPLY_BYTES if as_answer else WHOLE_OUTPUT_BYTES):
             return text
-    raise Refused(too_large_message()) if as_answer else _needs_upgrade()
+    raise too_large() if as_answer else _needs_upgrade()
 
 
 def read_text(result: pb.RunResult) -> str:
@@ -91,7 +95,7 @@ def read_text(result: pb.RunResult) -> str:
     except HasysError:
         raise _unreadable() from None
     if answer.error:
-        raise Refused(answer.error)
+        raise CodedRefusal(answer.error, answer.code)
     return answer.text
 
 
@@ -113,10 +117,11 @@ def read_reply(step: NodeStep[..., Reply], result: pb.RunResult) -> Reply:
 
 
 def _unreadable() -> Refused:
-    return Refused(
+    return CodedRefusal(
         msg(
             "node_call.reply_unreadable",
             "the command has run, but its reply is missing or invalid; check that all members and the client have "
             "the same version of hasys",
-        )
+        ),
+        Code.REPLY_LOST,
     )

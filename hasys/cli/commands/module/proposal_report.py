@@ -14,12 +14,10 @@ from hasys.api.schema.render import manifest_of
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import translate, warn
-from hasys.model.coded_messages import CodedText, msg
+from hasys.model import compat
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
-
-_FIXABLE_OBSTACLES = ("protect.account_missing", "protect.packages_missing")
-"""The obstacles whose command only adds something to a node, so that it is safe to run without reading more."""
 
 
 @dataclass(slots=True)
@@ -100,12 +98,8 @@ def find_fixes(obstacles: Iterable[str]) -> dict[str, list[str]]:
     """Return, for each node, the shell commands that remove obstacles of the form ``NODE: TEXT``, in order."""
     fixes: dict[str, list[str]] = {}
     for obstacle in obstacles:
-        for _, text in obstacle.pieces if isinstance(obstacle, CodedText) else ():
-            if isinstance(text, CodedText) and text.code in _FIXABLE_OBSTACLES:
-                command = str(text.arguments["command"])
-                if text.code == "protect.packages_missing":
-                    command += " -y"
-                fixes.setdefault(obstacle.partition(":")[0], []).append(command)
+        if command := compat.parse_fix(obstacle):  # It only adds something, so it is safe to run without reading more.
+            fixes.setdefault(obstacle.partition(":")[0], []).append(command)
     return fixes
 
 

@@ -22,7 +22,8 @@ from hasys.conversion.placement_input import group_of
 from hasys.conversion.records import replica_metadata_of
 from hasys.directories.storage.local_replica import read_lag
 from hasys.guard.client import connect
-from hasys.model.coded_messages import concat, iter_coded_messages, msg
+from hasys.model import compat
+from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, Unknown, Unreached
 from hasys.model.farm_names import is_instance
@@ -39,6 +40,7 @@ from hasys.node.recovery.plan import (
     Step,
     Takeover,
     data_loss,
+    describe_incomplete_data,
     inconsistent,
     nodes_off,
     unknown_loss,
@@ -61,10 +63,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.sites.recovery import fetch_member_status
 from hasys.workflows.volumes.lookup import list_volumes, query_states
 
-LOSS_CODE, ASYNCHRONOUS_CODE = "placement.needs_accept_loss", "placement.prediction_asynchronous"
-HELD_CODE = "promotable.held_for_quarantine"
 _LEADER_LOSS_SECONDS, _VOLUME_QUERY_SECONDS = 30.0, 15.0
-OTHERS_ALIVE_CODES = ("peer_replacement.peer_answers", "survivor.has_quorum")
 
 
 def observe(context_path: Path, config: NodeConfig | None) -> Situation:
@@ -198,17 +197,14 @@ async def find_disconnected_volumes(cluster: Client, status: api.StatusResponse)
 
 
 async def _find_held_instances(cluster: Client, status: api.StatusResponse) -> dict[tuple[str, str], str]:
-    def is_held(report: api.ResourceView | pb.CopyStatus) -> bool:
-        return any(message.code == HELD_CODE for message in iter_coded_messages(get_prose(report, "message")))
-
     alive = {node.name for node in status.nodes if node.state != "Lost"}
     return {
         (ref_of(obj).group, node): get_prose(report, "message")
-        for kind in {view.kind for group in status.groups for view in group.resources if is_held(view)}
+        for kind in {view.kind for group in status.groups for view in group.resources if view.message}
         for obj in (await cluster.list(kind)).objects
         if (resource := unwrap_resource(obj)) is not None
         for node, report in resource.status.copies.items()
-        if node in alive and is_held(report)
+        if node in alive and (report.held_for_quarantine or compat.parse_held_flag(get_prose(report, "message")))
     }
 
 
@@ -277,13 +273,13 @@ async def _fetch_forecast(cluster: Client, step: Step, *, is_diverged: bool) -> 
         return None
     if response.needs:
         refusal = get_prose(response, "message")
-        loss = next((m.arguments["reason"] for m in iter_coded_messages(refusal) if m.code == LOSS_CODE), refusal)
+        loss = get_prose(response, "loss") or compat.parse_refused_loss(refusal) or refusal
         spec.accept_loss = True
         return Forecast(step.node, loss, bool((await cluster.what_if(api.WhatIfRequest(operation=spec))).needs))
     group = next((group for group in response.groups if group.name == step.group), None)
     if response.refused or group is None:
         return None
-    loss = next((m for m in iter_coded_messages(get_prose(group, "reason")) if m.code == ASYNCHRONOUS_CODE), "")
+    loss = get_prose(group, "loss") or compat.parse_predicted_loss(get_prose(group, "reason"))
     return Forecast(step.node if is_forced else group.target, loss)
 
 
@@ -303,11 +299,15 @@ def _plan_takeover(
         for name, group in situation.groups.items()
         if all(node.name != config.name for node in group.spec.nodes)
     }
+    for name in situation.groups.keys() - obstacles.keys() - situation.serving.keys():
+        if database_override.has_incomplete_data(config, situation.groups[name], objects):
+            obstacles[name] = describe_incomplete_data(config.name)
     try:
         return describe_continuation(survivor.plan_continuation(config), obstacles)
-    except Refused as error:  # An override needs neither a log nor a recent cluster level.
-        if any(message.code in OTHERS_ALIVE_CODES for message in iter_coded_messages(str(error))):
-            raise
+    except survivor.OthersRespond:
+        raise
+    except Refused:  # An override needs neither a log nor a recent cluster level.
+        pass
     for name in situation.groups.keys() - obstacles.keys():
         try:
             database_override.check_can_be_promoted(config, name)

@@ -270,6 +270,7 @@ def to_replica_status(
         reason = error or msg("agent_directory.worker_not_running", "the directory worker is not running")
         notes = replica_metadata_message(state.notes) if state is not None and state.notes is not None else None
         status = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy(notes=notes))
+        status.directory.path_missing = state is not None and state.is_path_missing
         set_reported_prose(status, message=reason)
         return status
     metadata = state.notes if state.notes is not None and state.notes.copies.generation else None

@@ -50,7 +50,7 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance
 from hasys.resources.postgresql.configuration import actions, repair
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
-from hasys.resources.postgresql.local_instance_discovery import find_cluster
+from hasys.resources.postgresql.local_instance_discovery import SettingsError, find_cluster
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
 from hasys.resources.postgresql.settings import address_for_hba
 from hasys.resources.postgresql.threads import DiskThreadPool
@@ -343,6 +343,7 @@ class ManagedReplica(ReplicaRecordClient):
 
     async def _try_to_follow(self) -> None:
         """Follow the primary until the replica is broken, and report why it is."""
+        has_invalid_settings = False
         try:
             if self.record.is_undecided:
                 self._history = DatabaseHistory()  # Data that cannot be read is reported as missing.
@@ -354,13 +355,13 @@ class ManagedReplica(ReplicaRecordClient):
                 self._report_status(replica.status)
             await replica.run_standby(self.record_store(0), self._primary_to_follow)
         except HasysError as e:
-            error = str(e)
+            error, has_invalid_settings = str(e), isinstance(e, SettingsError)
         except Exception as e:  # Do not affect the other groups on this node.
             log.exception("%s of %s: unexpected error while following the primary", self.ref, self.ref.group)
             error = msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
         else:
             return
-        self._report_status(ReplicaStatus(ReplicaState.BROKEN, error))
+        self._report_status(ReplicaStatus(ReplicaState.BROKEN, error, has_invalid_settings=has_invalid_settings))
         if self._rebuild is not None:
             self._end_rebuild(error)
 
@@ -551,7 +552,8 @@ class ManagedReplica(ReplicaRecordClient):
     def _report_status(self, replica_status: ReplicaStatus) -> None:
         status = pb.CopyStatus(state=replica_status.state.value)
         message = replica_status.message
-        if replica_status.state is ReplicaState.BROKEN and not self._idle.is_set() and self._primary_to_follow():
+        has_broken_data = replica_status.state is ReplicaState.BROKEN and not replica_status.has_invalid_settings
+        if has_broken_data and not self._idle.is_set() and self._primary_to_follow():
             message = with_rebuild_advice(message, self.ref.group, self._context.node)
         set_reported_prose(status, message=message)
         if not self.record.is_undecided:

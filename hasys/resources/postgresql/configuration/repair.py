@@ -23,8 +23,8 @@ DIAGNOSIS_TIMEOUT_SECONDS = 3.0
 """The longest time for which a diagnosis may delay the next start or a failover."""
 
 
-async def explain_failed_start(context: ReplicaContext, cause: str) -> str:
-    """Return the error in the settings with its remedy, or else ``cause``."""
+async def explain_invalid_settings(context: ReplicaContext) -> str:
+    """Return the error in the settings that keeps the server from starting, with its remedy, or ""."""
     with anyio.move_on_after(DIAGNOSIS_TIMEOUT_SECONDS), suppress(OSError):
         snapshot = await context.config_sharing.read_files()
         lines = local_files.effective_lines(snapshot.file_set, snapshot.node_text)
@@ -36,7 +36,7 @@ async def explain_failed_start(context: ReplicaContext, cause: str) -> str:
                 cause=error,
                 group=context.quarantine_writer.group,
             )
-    return cause
+    return ""
 
 
 @asynccontextmanager

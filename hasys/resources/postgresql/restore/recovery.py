@@ -13,7 +13,8 @@ from pathlib import Path
 from hasys.config.state.quarantine import NoSpace, has_space
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
-from hasys.model.errors import Refused
+from hasys.model.errors import CodedRefusal, Refused
+from hasys.model.message_codes import Code
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget, describe_skipped_repository
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.service_interface import ServicePaths
@@ -473,7 +474,7 @@ class Recovery:
             and state.position >= current.acknowledged
         )
         if target.lsn or (target.time and plan.is_current and not has_all and not current.accepts_early_end):
-            raise Refused(
+            raise CodedRefusal(
                 msg(
                     "postgresql_restore.target_not_reached",
                     "the available WAL ends before {target}, at LSN {lsn} (last commit: {time}); choose an earlier "
@@ -481,7 +482,8 @@ class Recovery:
                     target=target.describe(),
                     lsn=end,
                     time=state.last_commit.isoformat() if state.last_commit else "-",
-                )
+                ),
+                Code.TARGET_NOT_REACHED,
             )
         return has_all
 

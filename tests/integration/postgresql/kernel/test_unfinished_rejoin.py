@@ -155,3 +155,4 @@ async def test_clone_that_never_started_is_not_promoted(
 
     assert standby.state is ReplicaState.BROKEN
     assert has_message(standby.replica.status.message, "postgresql.data_incomplete", tool="pg_basebackup")
+    assert standby.replica.details.merged().incomplete
