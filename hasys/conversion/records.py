@@ -6,6 +6,7 @@ when a value changes, and no decision reads them.
 
 from __future__ import annotations
 
+import zlib
 from dataclasses import asdict, fields
 from typing import Any, TypeVar
 
@@ -14,13 +15,12 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.prose_fields import get_prose, prose_fields, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
-from hasys.api.schema.reasons import reason_message, stored_reason, text_checksum
 from hasys.model import placement_records
 from hasys.model.coded_messages import encode_codes
 from hasys.model.database_replica_record import MajorVersionChange, ReplicaRecord
 from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from hasys.model.message_codes import NO_REASON
+from hasys.model.message_codes import NO_REASON, Reason
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
@@ -110,6 +110,23 @@ def replica_metadata_message(metadata: ReplicaMetadata) -> pb.CopyNotes:
     return pb.CopyNotes(**shared | {"copies": in_sync_set_message(metadata.copies)})
 
 
+def reason_message(reason: Reason) -> pb.TypedReason:
+    return pb.TypedReason(kind=str(reason.kind), nodes=reason.nodes)
+
+
+def stored_reason(status: pb.GroupStatus) -> Reason:
+    """Return the reason that placement has recorded, unless an older leader has replaced the text since.
+
+    Such a leader keeps the fields that it does not know.
+    """
+    is_current = status.HasField("typed_reason") and status.reason_checksum == _checksum(status.reason)
+    return Reason(status.typed_reason.kind, tuple(status.typed_reason.nodes)) if is_current else NO_REASON
+
+
+def _checksum(text: str) -> int:
+    return zlib.crc32(text.encode())
+
+
 def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, now: Timestamp) -> None:
     a, before = record.assignment, group_record(status)
     since = status.assignment.since if a.epoch == before.assignment.epoch else now
@@ -132,7 +149,7 @@ def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, 
         "phase": record.phase.value, "assignment": assignment, "failures": failures, "copies": copies,
         "directories": directories, "loss_accepted_epoch": record.loss_accepted_epoch or None,
         "typed_reason": reason_message(record.typed_reason) if has_reason else None,
-        "reason_checksum": text_checksum(record.reason) if has_reason else None,
+        "reason_checksum": _checksum(record.reason) if has_reason else None,
     }  # fmt: skip
     until = Timestamp(seconds=record.paused_until) if record.paused_until else None
     values = _field_values(record) | changed | {"paused_until": until}

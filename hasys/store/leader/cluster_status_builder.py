@@ -13,9 +13,9 @@ from hasys.api.schema import differences, protobuf_time_conversion
 from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.failure_history import FailureHistory
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.api.schema.reasons import reason_message, stored_reason
 from hasys.api.schema.unfinished_commands import records_to_show
 from hasys.config import GATEWAY, NodeConfig
+from hasys.conversion.records import reason_message, stored_reason
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model import compat

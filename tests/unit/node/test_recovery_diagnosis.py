@@ -14,10 +14,10 @@ import pytest
 from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import parse_command
 from hasys.api.schema.prose_fields import set_prose
-from hasys.api.schema.reasons import reason_message
 from hasys.cli.commands.recover import command, observation
 from hasys.cli.commands.recover.command import command_lines
 from hasys.config import Member
+from hasys.conversion.records import reason_message
 from hasys.guard.clone_detection import AddressClaim
 from hasys.model.coded_messages import CodedText
 from hasys.model.data_restore import describe_time
