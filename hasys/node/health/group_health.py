@@ -11,6 +11,8 @@ from pathlib import Path
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import instance_name
+from hasys.util import group_state_files
+from hasys.util.group_state_files import GroupState
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger("hasys.health")
@@ -19,6 +21,7 @@ GUARD_CACHE_SECONDS = 0.2
 """Time for which the guard's status is reused, so that it is queried at most five times per second under any load."""
 GUARD_TIMEOUT_SECONDS = 1.0
 """Time that the guard has to respond before the check fails."""
+_STARTING_PHASES = ("Starting", "FailingOver")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +31,8 @@ class GroupPermitStatus:
     epoch: int
     permitted: bool
     """Whether the group may run on this node now."""
+    is_serving: bool = False
+    """The agent's own record, which stays current without a leader."""
 
 
 def unhealthy_reason(
@@ -38,6 +43,10 @@ def unhealthy_reason(
     Anyone can request the text, so it contains no other names and no status messages.
     """
     group = groups.get(name)
+    if group is None and "@" not in name:  # No watch has begun, as on a node that has booted without a leader.
+        own = permits.get(instance_name(name, node)) or permits.get(name)
+        if own is not None and own.permitted and own.is_serving:
+            return ""
     if group is None or "@" in name:
         return "the group is unknown on this node"
     is_farm = group.spec.mode == pb.GroupSpec.Farm
@@ -49,10 +58,11 @@ def unhealthy_reason(
         return "this node has no permit for the group"
     assignment = local.status.assignment
     if permit.epoch > assignment.epoch:
-        return ""  # held by a quorum override that the store does not know yet
+        return ""  # held by a takeover or a quorum override that the store does not know yet
     if assignment.node != node or permit.epoch < assignment.epoch:
         return "the group is not running on this node"
-    if local.status.phase not in ("Running", "Degraded"):
+    has_started = permit.is_serving and not is_farm and local.status.phase in _STARTING_PHASES  # No leader noted it.
+    if local.status.phase not in ("Running", "Degraded") and not has_started:
         return f"the group is {local.status.phase or 'Stopped'}"
     if is_farm and not int(group.status.farm.shares.get(node, "") or "0", 16):
         return "this node receives no new clients"
@@ -76,16 +86,18 @@ class PermitCache:
                 self._queried_at = now
                 try:
                     async with guard.connect(self._guard_socket, timeout=GUARD_TIMEOUT_SECONDS) as client:
-                        self._permits = _parse_permits(await client.status())
+                        self._permits = _parse_permits(await client.status(), self._guard_socket.parent)
                 except HasysError as e:
                     log.debug("%s", e)
                     self._permits = None
             return self._permits
 
 
-def _parse_permits(status: dict[str, list[dict[str, object]]]) -> dict[str, GroupPermitStatus]:
+def _parse_permits(status: dict[str, list[dict[str, object]]], run_dir: Path) -> dict[str, GroupPermitStatus]:
+    serving = group_state_files.read(run_dir, GroupState.SERVING)
     permits = {}
     for entry in status["groups"]:
         if isinstance(planned := entry["planned"], list):
-            permits[str(entry["group"])] = GroupPermitStatus(planned[0], bool(entry["permitted"]))
+            name = str(entry["group"])
+            permits[name] = GroupPermitStatus(planned[0], bool(entry["permitted"]), name in serving)
     return permits

@@ -35,6 +35,8 @@ ELSEWHERE, FORBIDDEN = "the group is not running on this node", "this node has n
         ({"web": make_group("web", "n2", 4)}, {"web": PERMITTED}, ELSEWHERE),
         ({"web": make_group("web", "n1", 4)}, {"web": PERMITTED}, ELSEWHERE),
         ({"web": make_group("web", "n2")}, {"web": GroupPermitStatus(4, permitted=True)}, ""),  # a quorum override
+        ({}, {"web": GroupPermitStatus(4, permitted=True, is_serving=True)}, ""),  # booted without a leader
+        ({}, {"web": GroupPermitStatus(4, permitted=False, is_serving=True)}, "the group is unknown on this node"),
         ({}, {"web": PERMITTED}, "the group is unknown on this node"),
         (make_farm("0" * 63 + "1"), {"web@n1": PERMITTED}, ""),
         (make_farm("0" * 64), {"web@n1": PERMITTED}, "this node receives no new clients"),
