@@ -11,8 +11,9 @@ groups:
       - alert: HasysNoMajority
         expr: max by (job) (hasys_cluster_quorum) == 0
         for: 30s
-        labels: {severity: critical}
-        annotations: {summary: "The cluster has no majority, so groups cannot fail over"}
+        # One of two servers serves without a majority. HasysGroupDown reports an outage.
+        labels: {severity: warning}
+        annotations: {summary: "Too few servers respond for a failover; run 'hasys status'"}
       - alert: HasysGroupDown
         expr: max by (job, group, phase) (hasys_group_phase{phase=~"Failed|Blocked"}) == 1
         for: 10s

@@ -79,6 +79,9 @@ class TelemetryCollector:
         """For each group, the epoch of a move that is not exported yet. Steps in the meantime belong to that move."""
         self._steps: dict[tuple[str, int, str], list[pb.Event]] = {}
         """The steps that a node is performing for a group that is not moving, by group, epoch and node."""
+        self._uncommitted: set[str] = set()
+        """The IDs of the events that were processed before their commit."""
+        self._newest_uncommitted, self._has_uncommitted = "", asyncio.Event()
 
     async def refresh_status(self) -> None:
         """Give the exporter a recent status, or None if the status cannot be read."""
@@ -93,6 +96,9 @@ class TelemetryCollector:
                 log.debug("cannot read the cluster status: %s", e)
                 self._exporter.status = None
             self._read_at = loop.time()
+            status = self._exporter.status
+            if status is not None and status.cluster.uncommitted_event not in ("", self._newest_uncommitted):
+                self._has_uncommitted.set()
 
     async def watch_events(self) -> None:
         """Count events, and moves once they have ended.
@@ -100,13 +106,30 @@ class TelemetryCollector:
         Events from before the start of this process are not counted.
         """
         async with asyncio.TaskGroup() as tasks:
-            synced = False
+            synced, observer = False, tasks.create_task(self._read_uncommitted_events(tasks))
             async for response in self._client.watch(["Event"]):
                 for change in response.changes:
                     if change.type == api.WatchResponse.SYNCED:
                         synced = True
                     elif change.type == api.WatchResponse.ADDED and change.object.HasField("event"):
-                        self._on_event(change.object.event, tasks if synced else None)
+                        if change.object.event.id in self._uncommitted:
+                            self._uncommitted.remove(change.object.event.id)
+                        else:
+                            self._on_event(change.object.event, tasks if synced else None)
+            observer.cancel()
+
+    async def _read_uncommitted_events(self, tasks: asyncio.TaskGroup) -> None:
+        """Process the events of a node without a leader whenever a status has shown a new one."""
+        while await self._has_uncommitted.wait():
+            self._has_uncommitted.clear()
+            with contextlib.suppress(HasysError):
+                objects = (await self._client.list("Event", observed=True)).objects
+                known = self._uncommitted | {event.id for event in self._events}
+                for event in (obj.event for obj in objects if not obj.event.metadata.name):
+                    self._newest_uncommitted = event.id
+                    if event.id not in known:
+                        self._uncommitted.add(event.id)
+                        self._on_event(event, tasks)
 
     def _on_event(self, event: pb.Event, tasks: asyncio.TaskGroup | None) -> None:
         """Process one event. ``tasks`` is None for the events of the initial listing, which are not exported."""

@@ -117,6 +117,42 @@ async def test_steps_on_different_nodes_and_plain_stop_are_separate_reconciles()
     assert exporter.reconciles == [["ResourceStopped"], ["ForeignAddressRemoved"]]
 
 
+class Survivor(FakeCluster):
+    """A member without a leader, whose events are committed once ``has_leader`` is set."""
+
+    def __init__(self, uncommitted: Sequence[pb.Event]) -> None:
+        super().__init__((), uncommitted)
+        self.has_leader = asyncio.Event()
+
+    async def status(self, group: str = "", *, timeout: float = 3.0) -> api.StatusResponse:
+        return api.StatusResponse(cluster=api.ClusterView(uncommitted_event=self.after[-1].id))
+
+    async def list(self, kind: str, *, observed: bool) -> api.ListResponse:
+        return api.ListResponse(objects=[pb.Object(event=each) for each in self.after])
+
+    async def watch(self, kinds: Sequence[str] = (), group: str = "") -> AsyncIterator[api.WatchResponse]:
+        yield api.WatchResponse(changes=[api.Change(type=api.WatchResponse.SYNCED)])
+        await self.has_leader.wait()
+        yield api.WatchResponse(changes=map(added, self.after))
+
+
+async def test_failover_without_a_leader_is_exported_at_once_and_not_again() -> None:
+    events = sorted(lost_node_events(), key=lambda e: e.time.ToNanoseconds())
+    for number, each in enumerate(events):
+        each.id = f"id{number}"
+        each.ClearField("metadata")
+    cluster, exporter = Survivor(events), RecordingExporter()
+    telemetry = TelemetryCollector(cluster, exporter, settle=0.0)
+    task = asyncio.create_task(telemetry.watch_events())
+    await telemetry.refresh_status()
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert "failover" in [timeline.kind for timeline in exporter.timelines]
+    cluster.has_leader.set()
+    await task
+    assert exporter.counted == [each.reason for each in events]
+
+
 async def test_status_is_cached_across_scrapes_and_cleared_when_unavailable() -> None:
     cluster, exporter = FakeCluster((), ()), RecordingExporter()
     telemetry = TelemetryCollector(cluster, exporter)
