@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hasys.api.schema.service_state import show_held_groups_as_serving
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.portable import IS_WINDOWS
 from hasys.v1 import api_pb2 as api
@@ -9,9 +10,14 @@ from hasys.v1 import api_pb2 as api
 
 async def fetch_status(cluster: ClusterClient) -> api.StatusResponse:
     """Return the status, completed by the local guard if there is no majority."""
-    current = await cluster.status()
-    if not current.cluster.quorum and not IS_WINDOWS:
+    return await complete_status(await cluster.status())
+
+
+async def complete_status(status: api.StatusResponse, group: str = "") -> api.StatusResponse:
+    """Add what this machine observes to a status without a majority, which may be limited to one ``group``."""
+    if not status.cluster.quorum and not IS_WINDOWS:
         from hasys.node.recovery.quorum_override import add_local_observation
 
-        await add_local_observation(current)
-    return current
+        await add_local_observation(status, group)
+    show_held_groups_as_serving(status)
+    return status

@@ -12,6 +12,10 @@ class Code(StrEnum):
 
     CERTIFICATE_EXPIRING = "CertificateExpiring"
     """In ``NodeView.message_code``: the member's certificate expires soon."""
+    CERTIFICATE_REFUSED = "CertificateRefused"
+    """In ``NodeView.message_code``: the member is running, but it and this one do not accept each other."""
+    CLOCK_DIFFERS = "ClockDiffers"
+    """In ``NodeView.message_code``: the member's clock differs from the leader's by more than a day."""
     PATH_FAULT = "PathFault"
     """In ``NodeView.message_code``: some network path to the member loses traffic."""
     NO_LEADER = "NoLeader"

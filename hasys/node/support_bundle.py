@@ -70,7 +70,10 @@ async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
         return True
 
     async def fetch_objects() -> str:
-        all_objects = (await cluster.list(stale=not status.cluster.quorum)).objects
+        is_observed = status.cluster.observed
+        all_objects = (
+            await cluster.list(stale=not (status.cluster.quorum or is_observed), observed=is_observed)
+        ).objects
         files["events.json"] = _dump_redacted([event_json(obj.event) for obj in all_objects if obj.HasField("event")])
         files["operations.json"] = _dump_redacted(
             [_operation_json_without_output(o.operation) for o in all_objects if o.HasField("operation")]

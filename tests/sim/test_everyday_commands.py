@@ -10,8 +10,8 @@ import pytest
 from rich.console import Console
 
 from hasys.api.schema.prose_fields import set_prose
-from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import render_to_text
+from hasys.cli.output.status_overview import render_overview
 from hasys.model.coded_messages import msg
 from hasys.workflows.rolling import runner
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
@@ -188,11 +188,13 @@ def test_data_status_extends_the_json_of_each_kind(cluster: SimulatedCluster) ->
 
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_status_states_a_lost_node_once(cluster: SimulatedCluster, is_paused: bool) -> None:
-    assert not has_message(run(cluster, "pause web; status" if is_paused else "status"), "headline.problem")
+    assert "down" not in run(cluster, "pause web; status" if is_paused else "status")
     lose(cluster, "n1")
     text = run(cluster, "status")
-    assert has_message(text, "headline.lost", names="n1")
-    assert (text.count("no keep-alive"), text.lower().count("lost")) == (1, 1), text
+    assert has_message(text, "headline.lost" if is_paused else "headline.down_since", names="n1"), text
+    assert has_message(text, "headline.failed_over", node="n2")
+    assert text.count("no keep-alive") == 1 + is_paused, text  # It is also the reason of a blocked group.
+    assert not any(word in text for word in ("quorum", "majority", "leader", "epoch", "its node is lost")), text
     assert has_message(text, "cli_status.recover_hint") == is_paused
     assert has_message(text, "headline.repair") != is_paused
     assert json.loads(run(cluster, "status -o json"))["groups"][0]["alone"] == "n1: Lost, no keep-alive"
@@ -220,8 +222,8 @@ def test_status_without_a_majority_states_that_once(cluster: SimulatedCluster) -
         set_prose(
             group, reason=msg("group_status.no_quorum", "{node} cannot reach a majority", node="n2") + "; " + "other"
         )
-    text = render_to_text(Console(width=200, color_system=None), render_status(status))
-    assert (text.count("cannot reach a majority"), text.count("other")) == (1, 2)
+    text = render_to_text(Console(width=200, color_system=None), render_overview(status))
+    assert (text.count("cannot reach a majority"), text.count("other")) == (1, 1)
     assert has_message(text, "headline.unknown", names="db, web")
 
 

@@ -9,6 +9,8 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, seconds
+from hasys.api.schema.reasons import group_reason, redundancy_reason
+from hasys.model.message_codes import Reason
 from hasys.model.two_node_assumptions import assumption_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -83,6 +85,8 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "rival",
             "heir",
             "behind",
+            "member",
+            "observed",
         ),
         "assumption": assumption_of(cluster.policy, cluster.arbiter),
         "failoverBound": format_failover_bound(cluster),
@@ -116,6 +120,8 @@ def _node_json(node: api.NodeView) -> dict[str, Any]:
         "version": node.version,
         "guard": {"armed": node.guard.armed, "watchdog": node.guard.watchdog or "none"},
         "message": node.message or node.guard.message,
+        "messageCode": node.message_code,
+        "lostSince": format_time(node.lost_since) if node.HasField("lost_since") else "",
         "cut": list(node.cut),
         "addresses": list(node.addresses),
         **({"figures": _metrics_json(node.figures)} if node.HasField("figures") else {}),
@@ -178,6 +184,10 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         "nodes": dict(sorted(group.nodes.items())),
         "hindered": dict(sorted(group.hindered.items())),
         "alone": group.alone,
+        "typedReason": _reason_json(group_reason(group)),
+        "typedAlone": _reason_json(redundancy_reason(group)),
+        **({"startsIn": format_duration(group.starts_in)} if group.HasField("starts_in") else {}),
+        **({"failover": _failover_json(group.failover)} if group.HasField("failover") else {}),
         **(pick_fields(group, "maintenance", "in_maintenance") if group.in_maintenance else {}),
         **({"differences": dict(sorted(group.differences.items()))} if group.differences else {}),
         **({"onlyDifferences": True} if group.only_differences else {}),
@@ -192,6 +202,15 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         "monitors": _monitors_json(group.monitors),
         **({"seats": [_instance_json(instance) for instance in group.seats]} if group.seats else {}),
     }
+
+
+def _reason_json(reason: Reason) -> dict[str, Any]:
+    return {"kind": str(reason.kind), "nodes": list(reason.nodes)}
+
+
+def _failover_json(failover: api.FailoverView) -> dict[str, Any]:
+    took = format_duration(failover.took) if failover.HasField("took") else ""
+    return {"node": failover.node, "time": format_time(failover.time), "took": took}
 
 
 def _monitors_json(monitors: Iterable[api.MonitorView]) -> list[dict[str, Any]]:
@@ -295,6 +314,7 @@ def event_json(event: pb.Event) -> dict[str, Any]:
         **pick_fields(event, "node", "epoch", "actor", "message", "cause"),
         "duration": format_elapsed(event.duration),
         "clock": event.clock,
+        "id": event.id,
     }
 
 

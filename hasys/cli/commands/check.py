@@ -15,11 +15,14 @@ from typing import NoReturn
 import click
 
 from hasys.api.schema.adoption_view import is_with_other_manager
-from hasys.cli.cluster_connection import DurationParam, run_with_client
+from hasys.api.schema.service_state import has_blocked_writes, is_lone_survivor, list_lost_nodes
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.current_status import complete_status
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import format_overdue_drill
 from hasys.cli.output.proof_report import is_drill_refuted
+from hasys.cli.output.status_headline import describe_service, is_takeover_under_way, lacks_standby
 from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code
@@ -46,10 +49,12 @@ class MonitoringPluginStatus(IntEnum):
 def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[MonitoringPluginStatus, str]]:
     """Yield the severity and description of each problem in the cluster.
 
-    A problem is critical if a group does not serve its clients or if no failover is possible.
+    A problem is critical if a group does not serve its clients.
     """
-    if not status.cluster.quorum:
-        yield MonitoringPluginStatus.CRITICAL, "no majority: failover is not possible"
+    if not status.cluster.quorum and not (status.groups and is_lone_survivor(status)):
+        # A store that has restarted without a majority may not know the groups that are down.
+        level = MonitoringPluginStatus.WARNING if status.groups else MonitoringPluginStatus.CRITICAL
+        yield level, "no majority: failover is not possible"
     for group in status.groups:
         if group.stopped:
             continue
@@ -57,10 +62,12 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
             yield MonitoringPluginStatus.WARNING, f"{group.name} is not managed by hasys: {group.reason}"
             continue
         detail = f": {group.reason}" if group.reason else ""
-        if group.phase not in (Phase.RUNNING, *_WARNING_PHASES):
+        if group.phase not in (Phase.RUNNING, *_WARNING_PHASES) or has_blocked_writes(group):
             yield MonitoringPluginStatus.CRITICAL, f"{group.name} is {group.phase}{detail}"
         elif group.phase != Phase.RUNNING:
             yield MonitoringPluginStatus.WARNING, f"{group.name} is {group.phase}{detail}"
+        elif not group.redundant and lacks_standby(group) and list_lost_nodes(status):
+            yield MonitoringPluginStatus.WARNING, describe_service([group]).removesuffix(".")
         elif not group.redundant:
             yield (
                 MonitoringPluginStatus.WARNING,
@@ -91,13 +98,12 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
                     MonitoringPluginStatus.WARNING,
                     f"{group.name}: {monitor.name} on {monitor.node}: {monitor.message or 'failed'}",
                 )
+    is_waiting = not status.cluster.quorum and is_takeover_under_way(status)  # The messages would advise commands.
     for node in status.nodes:
         code = node.message_code or compat.parse_node_message_code(node.message)
         if node.state not in ("Ready", "Drained"):
-            yield (
-                MonitoringPluginStatus.WARNING,
-                f"{node.name} is {node.state}{f': {node.message}' if node.message else ''}",
-            )
+            detail = f": {node.message}" if node.message and not is_waiting else ""
+            yield MonitoringPluginStatus.WARNING, f"{node.name} is {node.state}{detail}"
         elif node.state == "Ready" and node.message and code != Code.CERTIFICATE_EXPIRING:
             yield MonitoringPluginStatus.WARNING, f"{node.name}: {node.message}"
         expires_at = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
@@ -156,8 +162,12 @@ def check(group: str, timeout: float) -> None:
 
     Prints one line for Nagios, Icinga or Zabbix. Exit status: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
     """
+
+    async def fetch(cluster: ClusterClient) -> api.StatusResponse:
+        return await complete_status(await cluster.status(group, timeout=timeout), group)
+
     try:
-        status = run_with_client(lambda cluster: cluster.status(group, timeout=timeout))
+        status = run_with_client(fetch)
         if group and not any(view.name == group for view in status.groups):
             raise NotFound(f"group {group!r} not found")
         level, text = format_result(status, datetime.now(UTC))

@@ -7,6 +7,13 @@ import click
 from hasys.api.schema.proofs import ProofOutcome
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
+from hasys.api.schema.service_state import (
+    is_lone_survivor,
+    is_serving,
+    is_start_pending,
+    list_lost_nodes,
+    needs_recovery,
+)
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.diff import summary_lines
@@ -14,7 +21,7 @@ from hasys.cli.commands.doctor import report_findings
 from hasys.cli.current_status import fetch_status
 from hasys.cli.lazy_group import TableGroup
 from hasys.cli.name_completion import GROUP
-from hasys.cli.output.cluster_status_tables import format_no_quorum
+from hasys.cli.output.cluster_status_tables import NOT_REDUNDANT, format_no_quorum
 from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
 from hasys.cli.output.printing import make_time_formatter, output_option
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
@@ -43,11 +50,11 @@ def check_group(ctx: click.Context, group: str, output: str) -> None:
             parent = ctx.parent and ctx.parent.command
             hint = parent.suggest_command(group) if isinstance(parent, TableGroup) else ""
             raise NotFound(msg("cli_status.group_not_found", "Group/{group}: no such group", group=group) + hint)
-        service = _check_service(view)
+        service = _check_service(view, status)
         if service.state == BAD:
             return [service]
         if not status.cluster.quorum:
-            return [service, Finding(BAD, "failover", format_no_quorum(status.cluster), _advise("hasys status"))]
+            return [service, _check_failover_without_majority(view, status)]
         forecast = await cluster.what_if(api.WhatIfRequest(lost=view.active))
         return [
             service,
@@ -63,10 +70,12 @@ def _advise(command: str) -> str:
     return msg("doctor_group.run", "run '{command}'", command=command)
 
 
-def _check_service(group: api.GroupView) -> Finding:
+def _check_service(group: api.GroupView, status: api.StatusResponse) -> Finding:
     reason = get_prose(group, "reason")
-    if group.phase not in ("Running", "Degraded") or not group.active:
-        command = "start" if group.stopped else "recover" if group.phase in ("Blocked", "Failed") else "status"
+    if is_start_pending(group):
+        return Finding(BAD, "service", reason)
+    if not is_serving(group) or not group.active:
+        command = "start" if group.stopped else "recover" if needs_recovery(group, status) else "status"
         return Finding(BAD, "service", reason or group.phase, _advise(f"hasys {command} {group.name}"))
     nodes = ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active")) or group.active
     found = msg(
@@ -74,6 +83,23 @@ def _check_service(group: api.GroupView) -> Finding:
     )
     return Finding(
         GOOD if group.phase == "Running" else WARN, "service", join_texts("; ", filter(None, (found, reason)))
+    )
+
+
+def _check_failover_without_majority(group: api.GroupView, status: api.StatusResponse) -> Finding:
+    if not is_lone_survivor(status):
+        return Finding(BAD, "failover", format_no_quorum(status.cluster), _advise("hasys status"))
+    names = ", ".join(node.name for node in list_lost_nodes(status))
+    found = _describe_outage(group, get_prose(group, "alone") or NOT_REDUNDANT)
+    return Finding(BAD, "failover", found, msg("doctor_group.reconnect", "start or reconnect {names}", names=names))
+
+
+def _describe_outage(group: api.GroupView, cause: str) -> str:
+    return msg(
+        "doctor_group.stays_down",
+        "if {node} died, the service would stay down: {cause}",
+        node=group.active,
+        cause=cause,
     )
 
 
@@ -117,13 +143,7 @@ def _check_failover(group: api.GroupView, response: api.WhatIfResponse, cluster:
             "under the policy safe, a failover waits for 'hasys recover'; to make it automatic, add a "
             "witness or see 'hasys cluster policy set --help'",
         )
-    found = msg(
-        "doctor_group.stays_down",
-        "if {node} died, the service would stay down: {cause}",
-        node=group.active,
-        cause=cause,
-    )
-    return Finding(BAD, "failover", found, fix)
+    return Finding(BAD, "failover", _describe_outage(group, cause), fix)
 
 
 def _check_differences(group: api.GroupView, response: api.DifferencesResponse) -> Finding:

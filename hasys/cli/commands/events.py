@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
+from hasys.cli.observed_events import follow_without_leader, in_recorded_order, in_time_order
 from hasys.cli.output.cluster_status_tables import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
 from hasys.cli.output.failover_timelines import (
     TIMELINE_COLUMNS,
@@ -48,7 +50,7 @@ from hasys.cli.output_translation import translate, warn
 from hasys.cli.renamed_options import renamed_option
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import NotFound
+from hasys.model.errors import NotFound, Unavailable
 from hasys.model.terms import api_reason
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -206,17 +208,19 @@ class _EventQuery:
             return False
         return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
-    async def fetch_existing_events(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
-        """Return the matching events, oldest first, and the resource version at which they were read.
+    async def fetch_existing_events(
+        self, cluster: ClusterClient, limit: int
+    ) -> tuple[list[pb.Event], api.ListResponse]:
+        """Return the matching events in the order in which they were recorded, and the response that had them.
 
         Raises ``NotFound`` if the query names an object that does not exist and has no events.
         """
         needs_all = self.selection is not None or bool(self.event_filter.ListFields())
-        response = await cluster.list("Event", self.group, limit=0 if needs_all else limit, events=self.event_filter)
-        if not needs_all and not all(
-            self.matches(o.event) for o in response.objects
-        ):  # Hidden events used up the limit.
-            response = await cluster.list("Event", self.group, events=self.event_filter)
+        fetch = partial(cluster.list, "Event", self.group, observed=True, events=self.event_filter)
+        response = await fetch(limit=0 if needs_all else limit)
+        # Hidden events use up the limit. A follower must know every uncommitted event, to tell the new ones.
+        if not needs_all and (response.member or not all(self.matches(o.event) for o in response.objects)):
+            response = await fetch()
         matching = [o.event for o in response.objects if self.matches(o.event)]
         if response.missed_events:
             warn(
@@ -227,12 +231,13 @@ class _EventQuery:
                     version=self.event_filter.after,
                 )
             )
-        if not matching and self.selection is not None and self.selection.has_names:
+        has_leader = not response.member  # Otherwise the member may not know every object.
+        if has_leader and not matching and self.selection is not None and self.selection.has_names:
             raise_if_not_found((await self.selection.fetch_named(cluster))[1])
-        elif self.selection is None and not self.event_filter.ListFields():
+        elif has_leader and self.selection is None and not self.event_filter.ListFields():
             await _require_known_group(cluster, self.group, matching)
-        matching.sort(key=lambda event: event.metadata.resource_version)
-        return matching[:limit] if self.event_filter.after else matching[-limit:], response.resource_version
+        matching = in_recorded_order(matching)
+        return matching[:limit] if self.event_filter.after else matching[-limit:], response
 
 
 async def _show_events(
@@ -240,7 +245,9 @@ async def _show_events(
 ) -> None:
     if query.group and query.selection is None and await _is_node_name(cluster, query.group):
         query = replace(query, group="", selection=Selection((Target(("Node",), query.group),)))
-    initial, version = await query.fetch_existing_events(cluster, limit)
+    initial, listing = await query.fetch_existing_events(cluster, limit)
+    if output != "json":  # Scripts pass the name of the last event to --after.
+        initial = in_time_order(initial)
     if output == "json" and not follow:
         print_json([event_json(event) for event in initial])
     elif output == "json":
@@ -251,19 +258,50 @@ async def _show_events(
     if not follow:
         return
     printer = RowPrinter(EVENT_COLUMNS, [event_row(event, time_formatter) for event in initial], EVENT_OPTIONAL_COLUMNS)
-    async for response in cluster.watch(["Event"], query.group, events=query.event_filter):
-        for change in response.changes:
-            event = change.object.event
-            is_new = event.metadata.resource_version > version
-            if is_new and change.type != api.WatchResponse.DELETED and query.matches(event):
-                _print_new_event(event, output, printer, time_formatter)
+    await _follow_events(
+        cluster, query, listing, lambda event: _print_new_event(event, output, printer, time_formatter)
+    )
+
+
+async def _follow_events(
+    cluster: ClusterClient, query: _EventQuery, listing: api.ListResponse, on_event: Callable[[pb.Event], None]
+) -> None:
+    """Pass on each event after ``listing`` once, whether its node or a leader is the first to report it."""
+    seen = {obj.event.id for obj in listing.objects}
+
+    def deliver(events: Iterable[pb.Event]) -> None:
+        for event in in_time_order(filter(query.matches, events)):
+            if not (event.id and event.id in seen):
+                seen.add(event.id)
+                on_event(event)
+
+    def deliver_uncommitted(events: list[pb.Event]) -> None:
+        deliver(event for event in events if not event.metadata.name)
+
+    observer = asyncio.ensure_future(
+        follow_without_leader(cluster, deliver_uncommitted, query.group, query.event_filter)
+    )
+    try:
+        while True:
+            try:
+                async for batch in cluster.watch(["Event"], query.group, events=query.event_filter):
+                    added = (
+                        change.object.event for change in batch.changes if change.type != api.WatchResponse.DELETED
+                    )
+                    deliver(event for event in added if event.metadata.resource_version > listing.resource_version)
+                return
+            except Unavailable:  # A watch begins only with a leader, and the client has waited for one.
+                if not listing.member:
+                    raise
+    finally:
+        observer.cancel()
+        await asyncio.gather(observer, return_exceptions=True)
 
 
 async def _is_node_name(cluster: ClusterClient, name: str) -> bool:
     """Return whether ``name`` is the name of a node and not also the name of a group."""
-    nodes, groups = [
-        {metadata(obj).name for obj in (await cluster.list(kind)).objects} for kind in ("Node", "Group")
-    ]  # fmt: skip
+    responses = await asyncio.gather(*(cluster.list(kind, observed=True) for kind in ("Node", "Group")))
+    nodes, groups = ({metadata(obj).name for obj in response.objects} for response in responses)
     return name in nodes - groups
 
 
@@ -290,11 +328,13 @@ def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_for
 async def _show_history(
     cluster: ClusterClient, group: str, limit: int, output: str, svg: Path | None, time_formatter: TimeFormatter
 ) -> None:
-    operations = [o.operation for o in (await cluster.list("Operation", group)).objects]
+    operations = [o.operation for o in (await cluster.list("Operation", group, observed=True)).objects]
     operations = [operation for operation in operations if output == "json" or not is_internal(operation.spec)]
-    events = [o.event for o in (await cluster.list("Event", group)).objects]
+    response = await cluster.list("Event", group, observed=True)
+    events = [o.event for o in response.objects]
     changes = [event for event in events if event.reason in _HISTORY_REASONS]
-    await _require_known_group(cluster, group, [*operations, *changes])
+    if not response.member:
+        await _require_known_group(cluster, group, [*operations, *changes])
     recent = build_timelines(events)[-limit:]
     if svg is not None:
         with click.open_file(str(svg), "w", encoding="utf-8") as file:

@@ -79,7 +79,7 @@ def _complete_name(agent: str) -> str:
 
 
 async def _select_nodes(cluster: ClusterClient, node: str) -> Sequence[str]:
-    """Return the nodes to query. Without a quorum no node counts as ready, so the server that responds is used."""
+    """Return the nodes to query. If no node is ready, as in a minority, the server that responds is used."""
     return [node] if node else await reachable_servers(cluster) or [""]
 
 

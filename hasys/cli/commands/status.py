@@ -17,9 +17,12 @@ from hasys.api.schema.json_output import status_json
 from hasys.api.schema.unfinished_commands import describe_record
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option, context_path
+from hasys.cli.current_status import complete_status
 from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or_option
-from hasys.cli.output.cluster_status_tables import render_status
+from hasys.cli.observed_events import in_time_order
+from hasys.cli.output.cluster_status_tables import render_events, render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
+from hasys.cli.output.status_overview import render_overview
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, HasysError, NotFound, Unavailable
@@ -40,12 +43,13 @@ _STALE_AFTER_SECONDS = 2.5
 @group_option("Same as the GROUP argument.")
 @click.option("-w", "--watch", is_flag=True, help="Keep showing changes until Ctrl-C.")
 @click.option("--repeat", is_flag=True, help="With -w -o json, also print the status every second as a heartbeat.")
-@output_option("table", "json")
+@output_option("table", "wide", "json")
 @context_option
 def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> None:
-    """Show the current state of the cluster, its nodes and its groups.
+    """Show where each service runs, and whether it would survive a failure.
 
-    With GROUP, only that group is shown. With -o json -w, prints one JSON object per line at each change.
+    With GROUP, shows that group with all its resources and monitors. -o wide adds the internals of the cluster, such as
+    its leader and the leases. With -o json -w, prints one JSON object per line at each change.
     """
     group = name_from_argument_or_option(name, group)
     if repeat and not (watch and output == "json"):
@@ -61,7 +65,7 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
     elif output == "json" or not stdout_console().is_terminal:
         run_with_client(lambda cluster: _print_status_changes(cluster, group, output, repeat=repeat))
     else:
-        run_with_client(lambda cluster: _run_live_view(cluster, group))
+        run_with_client(lambda cluster: _run_live_view(cluster, group, output))
 
 
 def _warn_about_client_certificate() -> None:
@@ -84,19 +88,23 @@ def _warn_about_client_certificate() -> None:
             )
 
 
-def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse:
-    """Return ``status``. Raise ``NotFound`` if ``group`` is given and does not exist."""
+async def _complete(status: api.StatusResponse, group: str) -> api.StatusResponse:
+    """Return ``status`` with what this machine observes. Raise ``NotFound`` if ``group`` is given and unknown."""
+    await complete_status(status, group)
     if group and not any(g.name == group for g in status.groups):
         raise NotFound(msg("cli_status.group_not_found", "Group/{group}: no such group", group=group))
     return status
 
 
-async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
-    current = _require_group(await cluster.status(group), group)
-    if not current.cluster.quorum:
-        from hasys.node.recovery.quorum_override import add_local_observation
+def _render(status: api.StatusResponse, group: str, output: str) -> RenderableType:
+    if output == "wide":
+        return render_status(status, make_time_formatter())
+    return render_overview(status, make_time_formatter(), lists_parts=bool(group))
 
-        await add_local_observation(current, group)
+
+async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
+    current = await _complete(await cluster.status(group), group)
+    if not current.cluster.quorum:
         _report_standalone_mode()
         if (restore := _report_unfinished_restore()) and output == "json":
             current.cluster.unfinished_commands.append(restore)
@@ -110,7 +118,7 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
                 )
             )
     else:
-        print_renderables([render_status(current, time_formatter=make_time_formatter())])
+        print_renderables([_render(current, group, output)])
         for text in _describe_unfinished_commands(current, group):
             echo("\n" + text)  # A remedy that was wrapped like the tables could not be pasted.
 
@@ -144,7 +152,7 @@ def _describe_unfinished_commands(status: api.StatusResponse, group: str) -> lis
 async def _print_status_changes(cluster: ClusterClient, group: str, output: str, *, repeat: bool) -> None:
     previous = ""
     async for update in cluster.watch_status(group):
-        current = _require_group(update, group)
+        current = await _complete(update, group)
         summary = _summary_line(current) if output != "json" else str(_without_volatile_fields(status_json(current)))
         if summary == previous and not repeat:
             continue  # Servers repeat the status every second as a keep-alive.
@@ -156,10 +164,11 @@ async def _print_status_changes(cluster: ClusterClient, group: str, output: str,
 
 
 def _without_volatile_fields(status: dict[str, Any]) -> dict[str, Any]:
-    """Return the status without its timestamp and live metrics, which do not count as a change."""
+    """Return the status without its timestamp, countdowns and live metrics, which do not count as a change."""
     nodes = [{key: value for key, value in node.items() if key != "figures"} for node in status["nodes"]]
     cluster = {key: value for key, value in status["cluster"].items() if key != "time"}
-    return {**status, "cluster": cluster, "nodes": nodes}
+    groups = [{key: value for key, value in group.items() if key != "startsIn"} for group in status["groups"]]
+    return {"cluster": cluster, "nodes": nodes, "groups": groups}
 
 
 def _summary_line(status: api.StatusResponse) -> str:
@@ -201,21 +210,28 @@ class _LiveView:
             self._live.update(Stack(self._page, note), refresh=True)
 
 
-async def _run_live_view(cluster: ClusterClient, group: str) -> None:
+async def _run_live_view(cluster: ClusterClient, group: str, output: str) -> None:
     """Redraw the status at each change. While no server answers, the last page stays visible with a warning."""
-    first = _require_group(await cluster.status(group), group)
+    first = await _complete(await cluster.status(group), group)
     with Live(console=stdout_console(), auto_refresh=False) as live:
         view = _LiveView(live)
-        view.show(render_status(first))
+
+        def show(current: api.StatusResponse, events: list[pb.Event]) -> None:
+            notices = (Text(translate(text), style="bold") for text in _describe_unfinished_commands(current, group))
+            history = (Text(), render_events(events, make_time_formatter())) if events else ()
+            view.show(Stack(*notices, _render(current, group, output), *history))
 
         async def follow() -> None:
+            events, listed = list[pb.Event](), None
             async for update in cluster.watch_status(group):
-                page = render_status(
-                    _require_group(update, group), await _latest_events(cluster, group), make_time_formatter()
-                )
-                notices = (Text(translate(text), style="bold") for text in _describe_unfinished_commands(update, group))
-                view.show(Stack(*notices, page))
+                show(await _complete(update, group), events)
+                # Without a leader, a listing takes a second, in which the client looks for one.
+                if (version := (update.resource_version, update.cluster.uncommitted_event)) != listed:
+                    events = await _latest_events(cluster, group) or events
+                    listed = version
+                    show(update, events)
 
+        show(first, [])
         follow_task = asyncio.ensure_future(follow())
         while not (await asyncio.wait((follow_task,), timeout=1.0))[0]:
             view.warn_if_stale()
@@ -224,7 +240,6 @@ async def _run_live_view(cluster: ClusterClient, group: str) -> None:
 
 async def _latest_events(cluster: ClusterClient, group: str) -> list[pb.Event]:
     with suppress(HasysError):
-        response = await cluster.list("Event", group, limit=_EVENTS_READ)
-        events = (o.event for o in response.objects if not is_internal(o.event))
-        return sorted(events, key=lambda e: e.metadata.resource_version)[-_EVENTS_SHOWN:]
+        response = await cluster.list("Event", group, limit=_EVENTS_READ, observed=True)
+        return in_time_order(o.event for o in response.objects if not is_internal(o.event))[-_EVENTS_SHOWN:]
     return []

@@ -17,6 +17,7 @@ from hasys.api.schema.protobuf_time_conversion import format_duration, format_el
 from hasys.cli import exit_codes
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.current_status import fetch_status
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import NODE, ObjectNameParam, group_option
 from hasys.cli.object_selection import Selection, parse_targets, raise_if_not_found
@@ -55,18 +56,22 @@ def try_(monitors: Sequence[str], names: Sequence[str], group: str, node: str, o
 async def _try_monitors(
     cluster: ClusterClient, names: Sequence[str], files: Sequence[str], group: str, node: str, output: str
 ) -> int:
+    status = await fetch_status(cluster)
+    is_alone = status.cluster.observed
     if files:
         monitors = [obj.monitor for obj in load(read_manifest_files(files)).objects if obj.HasField("monitor")]
         if not monitors:
             raise Refused(msg("cli_try.no_monitor", "the input contains no monitor"))
     else:
-        objects, not_found = await Selection(parse_targets(["monitor", *names]), group).fetch_named(cluster)
+        objects, not_found = await Selection(parse_targets(["monitor", *names]), group, stale=is_alone).fetch_named(
+            cluster
+        )
         raise_if_not_found(not_found)
         monitors = [obj.monitor for obj in objects]
     checks = [
         (checked, target_node)
         for checked in monitors
-        for target_node in ([node] if node else await _monitor_nodes(cluster, checked))
+        for target_node in ([node] if node else await _monitor_nodes(cluster, checked, status))
     ]
     responses = await asyncio.gather(
         *(
@@ -88,8 +93,11 @@ async def _try_monitors(
     return exit_codes.REFUSED if any(response.trouble for _, response in results) else 0
 
 
-async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor) -> list[str]:
+async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor, status: api.StatusResponse) -> list[str]:
     """Return the nodes on which the monitor would currently run, or else those to which it is limited."""
+    if status.cluster.observed:  # The stored assignment may name the lost node.
+        active = next((view.active for view in status.groups if view.name == monitor.metadata.group), "")
+        return monitored_nodes(monitor.spec, [status.cluster.member], active) or [status.cluster.member]
     group = (await cluster.get("Group", monitor.metadata.group)).group
     nodes = [candidate.name for candidate in group.spec.nodes]
     return monitored_nodes(monitor.spec, nodes, group.status.assignment.node) or list(monitor.spec.nodes)

@@ -20,11 +20,13 @@ import click
 
 from hasys.api.client import load_context
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.service_state import is_lone_survivor
 from hasys.cli.cluster_context_selection import context_option, require_context_path
 from hasys.cli.menu.repairs import NodeAction, Repair, Situation, find_repairs, is_held_locally
 from hasys.cli.menu.situation import process_rows, read_situation
 from hasys.cli.output.cluster_status_tables import format_no_quorum
-from hasys.cli.output.printing import print_message, print_table, print_wrapped, styled_state
+from hasys.cli.output.printing import make_time_formatter, print_message, print_table, print_wrapped, styled_state
+from hasys.cli.output.status_headline import describe_situation
 from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
@@ -125,8 +127,11 @@ class ConsoleMenu:
         )
         if situation.status is None:
             echo(msg("menu.no_response", "no member responds"))
-        elif not situation.status.cluster.quorum:
-            print_message(format_no_quorum(situation.status.cluster))
+        else:
+            for line in describe_situation(situation.status, make_time_formatter()):
+                print_message(line)
+            if not (situation.status.cluster.quorum or is_lone_survivor(situation.status)):
+                print_message(format_no_quorum(situation.status.cluster))
         if repairs := find_repairs(situation):
             echo(msg("menu.repairs_available", "available repairs: {count}", count=len(repairs)))
 
@@ -205,10 +210,11 @@ class ConsoleMenu:
         rows = [(role, styled_state(state), pid, restarts) for role, state, pid, restarts in process_rows(config)]
         print_table(("PROCESS", "STATE", "PID", "RESTARTS"), rows)
         status = self._read_situation().status
-        if status is not None and status.cluster.quorum:  # The stored states of resources are outdated otherwise.
+        if status is not None:
             resources = [
                 (f"{group.name}/{resource.name}", styled_state(resource.state), get_prose(resource, "message"))
                 for group in status.groups
+                if status.cluster.quorum or group.active  # The stored states of resources are outdated otherwise.
                 for resource in group.resources
                 if resource.node == config.name
             ]

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from hasys.api.schema.service_state import is_failing_over, is_start_pending
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
@@ -132,7 +133,9 @@ def _replica_repairs(group: api.GroupView, states: Mapping[str, str]) -> Iterato
 
 
 def _repairs_without_majority(situation: Situation, status: api.StatusResponse) -> Iterator[Repair]:
-    yield from (_recovery(group) for group in status.groups if not group.held_by)
+    if any(map(is_start_pending, status.groups)):
+        return
+    yield from (_recovery(group) for group in status.groups if not (group.held_by or is_failing_over(group)))
     for peer in situation.peers if status.cluster.policy else ():
         label = msg("menu.repair_replace", "{node} does not respond: replace it if it is permanently lost", node=peer)
         warning = msg(
@@ -145,5 +148,5 @@ def _repairs_without_majority(situation: Situation, status: api.StatusResponse) 
 
 def is_held_locally(situation: Situation, group: api.GroupView) -> bool:
     """Return whether this node runs or starts a group although there is no majority."""
-    is_permitted = group.active == situation.node and group.phase in (Phase.DEGRADED, Phase.STARTING, Phase.FAILED)
+    is_permitted = group.active == situation.node and group.phase not in (Phase.STOPPED, Phase.BLOCKED)
     return is_permitted or group.held_by == situation.node

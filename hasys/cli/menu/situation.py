@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.current_status import complete_status
 from hasys.cli.menu.repairs import Situation
 from hasys.config import NodeConfig
 from hasys.config.state.quarantine import Quarantine
@@ -12,7 +13,7 @@ from hasys.linux import procfs
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import Phase
-from hasys.node.recovery.quorum_override import add_local_observation, fetch_overridden_groups
+from hasys.node.recovery.quorum_override import fetch_overridden_groups
 from hasys.node.supervision.process_specs import member_roles
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.util.role_lock import RoleLock
@@ -51,9 +52,9 @@ def process_rows(config: NodeConfig) -> list[tuple[str, str, str, str]]:
 async def _query_cluster(cluster: ClusterClient, config: NodeConfig | None) -> Situation:
     status = await cluster.status()
     if status.cluster.quorum or config is None:
-        return Situation(status)
+        return Situation(await complete_status(status))
     _add_cached_groups(status, config)
-    await add_local_observation(status)
+    await complete_status(status)
     return Situation(status, overridden=await fetch_overridden_groups(config.guard_socket))
 
 

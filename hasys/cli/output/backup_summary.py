@@ -11,11 +11,13 @@ from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 
 
-def summarize_backups(view: api.GroupBackupView, format_time: TimeFormatter) -> Iterator[str]:
+def summarize_backups(
+    view: api.GroupBackupView, format_time: TimeFormatter, *, includes_last: bool = True
+) -> Iterator[str]:
     """Yield the time of the last backup, and then the problems."""
-    if view.status.backups:
+    if view.status.backups and includes_last:
         yield msg("backup_summary.last", "last backup {time}", time=format_time(view.status.backups[-1].time))
-    elif view.spec.repository:
+    elif view.spec.repository and not view.status.backups:
         yield msg("backup_summary.none", "no backup yet")
     if view.status.running:
         yield msg("database_backups.running", "a backup is running")

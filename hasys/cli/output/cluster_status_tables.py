@@ -1,11 +1,12 @@
-"""Format a status response as tables. This module does no I/O."""
+"""Format a status response as detailed tables. This module does no I/O."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from rich.console import Group as Stack
+from rich.console import RenderableType
 from rich.text import Text
 
 from hasys.api.schema.competing_survivors import describe_competing_survivors
@@ -22,8 +23,8 @@ from hasys.api.schema.protobuf_time_conversion import (
     nanoseconds,
     seconds,
 )
-from hasys.api.schema.reasons import redundancy_reason
 from hasys.api.schema.replica_progress import describe_verification
+from hasys.api.schema.service_state import is_down
 from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
@@ -36,11 +37,10 @@ from hasys.cli.output.printing import (
 )
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
 from hasys.cli.output.restore_summary import summarize_restore
-from hasys.cli.output.status_headline import list_headlines, without_repeated_causes
-from hasys.cli.output.tables import SummaryLine
+from hasys.cli.output.status_headline import list_headlines
+from hasys.cli.output.tables import SummaryLine, Table
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.message_codes import ReasonKind
 from hasys.model.two_node_assumptions import describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -48,15 +48,12 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import operation_name
 
 NOT_REDUNDANT = msg("status_view.not_redundant", "not redundant")
+GUARD_NOT_ARMED = msg("status_view.guard_not_armed", "guard not armed")
 _EXPLAINED_BOUND_SECONDS = 10
 """A bound of this length consists mostly of timeouts, so it says little about the usual duration of a failover."""
 _BOUND_NOTE = msg(
     "status_view.bound_note",
     "BOUND is the limit that the timeouts put on a failover; 'hasys doctor what-if NODE' shows the expected time.",
-)
-_SAFE_POLICY_NOTE = msg(
-    "status_view.safe_policy_note",
-    "If a node fails, run 'hasys recover' on the other. For automatic failover, see 'hasys help two-servers'.",
 )
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
@@ -69,16 +66,11 @@ def process_row(process: mpb.OwnProcess) -> list[str]:
     return [process.role, str(process.pid), format_duration(process.uptime), str(process.restarts), memory]
 
 
-def render_status(
-    status: api.StatusResponse, events: Sequence[pb.Event] = (), time_formatter: TimeFormatter = format_time
-) -> Stack:
-    """Return the status page: the cluster summary, the nodes, the groups with their resources, and the latest
-    events.
-    """
-    headlines = [_translated_text(line, style="bold") for line in list_headlines(status)]
-    summary, status = _cluster_summary(status), without_repeated_causes(status)
+def render_status(status: api.StatusResponse, time_formatter: TimeFormatter = format_time) -> Stack:
+    """Return the page of ``hasys status -o wide``: the cluster, the nodes, and the groups with their resources."""
+    headlines = render_headlines(status, time_formatter)
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
-    parts: list[object] = [summary]
+    parts: list[RenderableType] = [_cluster_summary(status)]
     if status.cluster.last_node:
         parts += [_translated_text(get_prose(status.cluster, "last_node"), style="bold yellow")]
     if assumption := describe_assumption(status.cluster.policy, status.cluster.arbiter):
@@ -86,34 +78,33 @@ def render_status(
     parts += [Text(), *headlines, Text()] if headlines else [Text()]
     parts += [make_table(("NODE", "ROLE", "STATE", "LEASE", "GUARD", "VERSION", "MESSAGE"), nodes)]
     parts += [Text()]
-    if status.groups:
-        rows = [row for group in status.groups for row in _group_rows(group, time_formatter)]
-        columns = ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "BOUND", "REASON")
-        parts += [make_table(columns, rows, optional=("FAILOVER",))]
-        if not headlines and _needs_manual_failover(status):
-            parts += [_translated_text(_SAFE_POLICY_NOTE, style="dim")]
-        if any(seconds(group.failover_bound) >= _EXPLAINED_BOUND_SECONDS for group in status.groups):
-            parts += [_translated_text(_BOUND_NOTE, style="dim")]
-    else:
-        placeholder = (
-            msg("status_view.no_groups_yet", "no groups yet; create one with 'hasys protect UNIT'")
-            if status.cluster.quorum
-            else msg("status_view.no_groups_known", "no groups are known to this member")
-        )
-        parts += [Text(translate(placeholder), style="dim")]
-    if events:
-        parts += [
-            Text(),
-            make_table(("TIME", "EVENT", "MESSAGE"), [_short_event_row(event, time_formatter) for event in events]),
-        ]
-    return Stack(*parts)  # type: ignore[arg-type]
+    if not status.groups:
+        return Stack(*parts, render_no_groups(status.cluster))
+    rows = [row for group in status.groups for row in _group_rows(group, time_formatter)]
+    columns = ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "BOUND", "REASON")
+    parts += [make_table(columns, rows, optional=("FAILOVER",))]
+    if any(seconds(group.failover_bound) >= _EXPLAINED_BOUND_SECONDS for group in status.groups):
+        parts += [_translated_text(_BOUND_NOTE, style="dim")]
+    return Stack(*parts)
 
 
-def _needs_manual_failover(status: api.StatusResponse) -> bool:
-    """Return whether the policy ``safe`` keeps a group from being redundant, other than as a step of a change."""
-    kinds = (ReasonKind.NEEDED_FOR_MAJORITY, ReasonKind.VOTERS_UNREACHABLE)
-    is_safe = status.cluster.policy == "safe" and not status.cluster.policy_change
-    return is_safe and any(redundancy_reason(group).kind in kinds for group in status.groups)
+def render_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) -> list[Text]:
+    style = "bold red" if any(map(is_down, status.groups)) else "bold yellow"
+    return [_translated_text(line, style) for line in list_headlines(status, time_formatter)]
+
+
+def render_no_groups(cluster: api.ClusterView) -> Text:
+    placeholder = (
+        msg("status_view.no_groups_yet", "no groups yet; create one with 'hasys protect UNIT'")
+        if cluster.quorum
+        else msg("status_view.no_groups_known", "no groups are known to this member")
+    )
+    return _translated_text(placeholder, style="dim")
+
+
+def render_events(events: Sequence[pb.Event], time_formatter: TimeFormatter) -> Table:
+    """Return the short table of events below the live status."""
+    return make_table(("TIME", "EVENT", "MESSAGE"), [_short_event_row(event, time_formatter) for event in events])
 
 
 EVENT_COLUMNS = ("TIME", "TYPE", "REASON", "OBJECT", "NODE", "MESSAGE")
@@ -150,6 +141,27 @@ def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
         ]
     else:
         items += [_translated_text(format_no_quorum(cluster), style="bold red")]
+    items += list_site_problems(status)
+    items += [
+        _translated_text(
+            msg("status_view.voters", "{count} voter{en_s}", count=cluster.voters, en_s="s" * (cluster.voters != 1))
+        ),
+        _translated_text(msg("status_view.profile", "profile {profile}", profile=cluster.profile)),
+    ]
+    if detection := format_detection(cluster):
+        items += [_translated_text(detection)]
+    if cluster.policy:
+        items += [_translated_text(msg("status_view.policy", "policy {policy}", policy=cluster.policy))]
+    if cluster.policy_change:
+        items += [_translated_text(get_prose(cluster, "policy_change"), style="bold yellow")]
+    if bound := format_failover_bound(cluster):
+        items += [_translated_text(msg("status_view.failover_bound", "failover within {bound}", bound=bound))]
+    return SummaryLine(items)
+
+
+def list_site_problems(status: api.StatusResponse) -> list[Text]:
+    """Return the warnings about a second side that serves, and about an unfinished site switchover."""
+    cluster, items = status.cluster, list[Text]()
     if choice := describe_competing_survivors(status):
         items += [_translated_text(choice, style="bold red")]
     elif cluster.rival:
@@ -187,21 +199,7 @@ def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
                 style="bold red",
             )
         ]
-    items += [
-        _translated_text(
-            msg("status_view.voters", "{count} voter{en_s}", count=cluster.voters, en_s="s" * (cluster.voters != 1))
-        ),
-        _translated_text(msg("status_view.profile", "profile {profile}", profile=cluster.profile)),
-    ]
-    if detection := format_detection(cluster):
-        items += [_translated_text(detection)]
-    if cluster.policy:
-        items += [_translated_text(msg("status_view.policy", "policy {policy}", policy=cluster.policy))]
-    if cluster.policy_change:
-        items += [_translated_text(get_prose(cluster, "policy_change"), style="bold yellow")]
-    if bound := format_failover_bound(cluster):
-        items += [_translated_text(msg("status_view.failover_bound", "failover within {bound}", bound=bound))]
-    return SummaryLine(items)
+    return items
 
 
 def format_detection(cluster: api.ClusterView) -> str:
@@ -267,7 +265,7 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
 
 def _guard_cell(guard: api.GuardView) -> Text:
     if not guard.armed:
-        return _translated_text(msg("status_view.guard_not_armed", "guard not armed"), style="bold red")
+        return _translated_text(GUARD_NOT_ARMED, style="bold red")
     watchdog = guard.watchdog or "none"
     return styled_state("armed") + Text("" if watchdog == "none" else f", {watchdog}")
 
@@ -292,109 +290,96 @@ def _format_group_bound(group: api.GroupView) -> str:
     return (f"{minutes}m" if minutes else "") + (f"{rest}s" if rest else "")
 
 
-def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
+def list_node_cells(group: api.GroupView) -> list[Text]:
+    """Return the cells ACTIVE and STANDBY of a group."""
     standby = ", ".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
-    serving = [name for name, role in sorted(group.nodes.items()) if role == "Active"]
-    active = (
-        msg("status_view.instances_serving", "{count} of {total}", count=len(serving), total=len(group.seats))
-        if group.seats
-        else group.active
-    )
-    mode = styled_state(displayed_failover_mode(group))
+    count = sum(role == "Active" for role in group.nodes.values())
+    instances = msg("status_view.instances_serving", "{count} of {total}", count=count, total=len(group.seats))
+    return [Text(translate(instances) if group.seats else group.active or "-"), Text(standby or "-")]
+
+
+def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
     is_healthy = group.redundant and not any(list_backup_problems(group.backup, time_formatter))
+    notes = (
+        get_prose(group, "reason"),
+        *list_redundancy_notes(group, get_prose(group, "alone")),
+        *list_activity_notes(group, time_formatter),
+    )
     yield [
         Text(group.name, style="bold"),
         styled_state(group.phase),
-        Text((translate(active) if group.seats else active) or "-"),
-        Text(standby or "-"),
-        mode,
+        *list_node_cells(group),
+        styled_state(displayed_failover_mode(group)),
         Text(_format_group_bound(group)),
-        Text(_group_reason_cell(group, time_formatter), "" if is_healthy else "yellow"),
+        Text("; ".join(translate(note) for note in notes if note), "" if is_healthy else "yellow"),
     ]
+    parts = list(list_part_rows(group))
+    for number, (name, state, node, message) in enumerate(parts, 1):
+        yield [Text(" └ " if number == len(parts) else " ├ ") + name, state, node, Text(), Text(), Text(), message]
+
+
+def list_part_rows(group: api.GroupView) -> Iterator[list[Text]]:
+    """Yield the name, state, node and message of each resource and monitor, or of each instance of a farm."""
     if group.seats:
-        yield from _farm_instance_rows(group.seats)
+        yield from map(_farm_instance_row, group.seats)
         return
-    last = len(group.resources) + len(group.monitors) - 1
-    for i, resource in enumerate(group.resources):
-        branch = "└" if i == last else "├"
+    for resource in group.resources:
         state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
         problems = list(describe_configuration_problems(database_argument(group, resource), resource.database))
         verifications = map(describe_verification, resource.copies)
         facts = (get_prose(resource, "message"), *summarize_database(resource.database), *problems, *verifications)
         yield [
-            Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(state),
-            Text(node or "-"), Text(""), Text(""), Text(""),
+            Text(f"{resource.kind}/{resource.name}"), styled_state(state), Text(node or "-"),
             Text("; ".join(translate(fact) for fact in facts if fact), "yellow" if problems else ""),
         ]  # fmt: skip
-    for i, monitor in enumerate(group.monitors, start=len(group.resources)):
-        branch = "└" if i == last else "├"
+    for monitor in group.monitors:
         yield [
-            Text(f" {branch} Monitor/{monitor.name}"), styled_state(monitor.state), Text(monitor.node or "-"),
-            Text(""), Text(""), Text(""),
+            Text(f"Monitor/{monitor.name}"), styled_state(monitor.state), Text(monitor.node or "-"),
             _translated_text(get_prose(monitor, "message")),
         ]  # fmt: skip
 
 
-def _farm_instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Text]]:
-    """Yield a row for each farm instance, with its share of the clients and its problems."""
-    for instance in instances:
-        branch = "└" if instance is instances[-1] else "├"
-        parts = [
-            translate(msg("status_view.relay", "relay node")) if instance.relay else "",
-            translate(get_prose(instance, "why")),
-        ]
-        parts += [
-            translate(concat(format_named_state(m.name, m.state), ": ", get_prose(m, "message")))
-            for m in instance.monitors
-            if m.state not in ("Ok", "Waiting")
-        ]
-        yield [
-            Text(f" {branch} {instance.node}"),
-            styled_state(instance.phase),
-            Text(translate(msg("status_view.client_share", "clients: {percent} %", percent=instance.percent))),
-            Text(""),
-            Text(""),
-            Text(""),
-            Text("; ".join(filter(None, parts))),
-        ]
+def _farm_instance_row(instance: api.SeatView) -> list[Text]:
+    """Return the row of a farm instance, with its share of the clients and its problems."""
+    notes = [msg("status_view.relay", "relay node")] * instance.relay + list_instance_problems(instance)
+    return [
+        Text(instance.node),
+        styled_state(instance.phase),
+        _translated_text(msg("status_view.client_share", "clients: {percent} %", percent=instance.percent)),
+        Text("; ".join(map(translate, notes))),
+    ]
 
 
-def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> str:
-    """Return the REASON cell of a group: its reason, redundancy, settings, scheduled operations, drill and backups."""
-    stopped_note = (
-        msg(
-            "status_view.stopped_since",
-            "since {time}; run 'hasys start {group}'",
-            time=time_formatter(group.since),
-            group=group.name,
+def list_instance_problems(instance: api.SeatView) -> list[str]:
+    """Return why a farm instance gets no clients, and its failing monitors."""
+    return [get_prose(instance, "why")] * bool(instance.why) + [
+        concat(format_named_state(m.name, m.state), ": ", get_prose(m, "message"))
+        for m in instance.monitors
+        if m.state not in ("Ok", "Waiting")
+    ]
+
+
+def list_activity_notes(
+    group: api.GroupView, time_formatter: TimeFormatter, *, includes_successes: bool = True
+) -> Iterator[str]:
+    """Yield the notes on a group's stop, scheduled operations, drills, restore and backups. Some may be empty."""
+    if group.stopped and group.HasField("since"):  # After a stop without a leader, the reason names the command.
+        time = time_formatter(group.since)
+        yield msg(
+            "status_view.stopped_since", "stopped since {time}; run 'hasys start {group}'", time=time, group=group.name
         )
-        if group.stopped
-        else ""
-    )
-    resume_note = (
-        msg("status_view.resumes_at", "resumes at {time}", time=time_formatter(group.paused_until))
-        if group.HasField("paused_until")
-        else ""
-    )
-    planned = [
-        _format_scheduled_operation(operation.type, operation.node, time_formatter(operation.at), operation.operation)
-        for operation in group.planned
-    ]
-    notes = [
-        *format_proof_notes(group, time_formatter),
-        format_drill_summary(group.drill, time_formatter)
-        if group.HasField("drill") and not repeats_proof(group)
-        else "",
-        format_overdue_drill(group.name) if group.drill_overdue else "",
-        format_kept_sandbox(group.sandbox, time_formatter),
-        *summarize_restore(group),
-        *summarize_backups(group.backup, time_formatter),
-    ]
-    return "; ".join(
-        translate(part)
-        for part in (get_prose(group, "reason"), stopped_note, _redundancy_notes(group), resume_note, *planned, *notes)
-        if part
-    )
+    if group.HasField("paused_until"):
+        yield msg("status_view.resumes_at", "failover resumes at {time}", time=time_formatter(group.paused_until))
+    for planned in group.planned:
+        yield _format_scheduled_operation(planned.type, planned.node, time_formatter(planned.at), planned.operation)
+    yield from format_proof_notes(group, time_formatter, includes_pass=includes_successes)
+    if group.HasField("drill") and not repeats_proof(group) and (includes_successes or group.drill.trouble):
+        yield format_drill_summary(group.drill, time_formatter)
+    if group.drill_overdue:
+        yield format_overdue_drill(group.name)
+    yield format_kept_sandbox(group.sandbox, time_formatter)
+    yield from summarize_restore(group)
+    yield from summarize_backups(group.backup, time_formatter, includes_last=includes_successes)
 
 
 def _format_scheduled_operation(operation_type: str, node: str, time: str, operation: str) -> str:
@@ -411,17 +396,19 @@ def _format_scheduled_operation(operation_type: str, node: str, time: str, opera
     return msg("status_view.planned", "{action} at {time}: {operation}", action=action, time=time, operation=operation)
 
 
-def _redundancy_notes(group: api.GroupView) -> str:
-    """Return the notes on a group's redundancy and failover mode, omitting anything that its reason already states."""
+def list_redundancy_notes(group: api.GroupView, cause: str | None, lost: Collection[str] = ()) -> list[str]:
+    """Return the notes on a group's redundancy and failover mode, omitting anything that its reason already states.
+
+    ``cause`` says why it is not redundant, and None omits that note. The ``lost`` nodes need no note either.
+    """
     notes: list[str] = []
-    if not group.redundant and (group.active or not group.reason):
-        cause = get_prose(group, "alone") if group.alone not in group.reason else ""
-        notes.append(concat(NOT_REDUNDANT, ": ", cause) if cause else NOT_REDUNDANT)
+    if cause is not None and not group.redundant and (group.active or not group.reason):
+        notes.append(concat(NOT_REDUNDANT, ": ", cause) if cause not in group.reason else NOT_REDUNDANT)
     if group.uncompared:
         notes.append(msg("status_view.uncompared", "comparison pending for {nodes}", nodes=", ".join(group.uncompared)))
     for node, obstacle in get_prose(group, "hindered").items():
         note = concat(node, ": ", obstacle)
-        if note not in "; ".join([group.reason, *notes]):
+        if node not in lost and note not in "; ".join([group.reason, *notes]):
             notes.append(note)
     if group.in_maintenance:
         notes.append(
@@ -431,4 +418,4 @@ def _redundancy_notes(group: api.GroupView) -> str:
         notes.append(msg("status_view.failover_paused", "automatic failover is paused"))
     elif group.failover_mode == "Manual":
         notes.append(msg("status_view.manual_failover", "manual failover only"))
-    return join_texts("; ", notes)
+    return notes

@@ -10,11 +10,11 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
 
-def format_proof_notes(group: api.GroupView, time_formatter: TimeFormatter) -> list[str]:
+def format_proof_notes(group: api.GroupView, time_formatter: TimeFormatter, *, includes_pass: bool = True) -> list[str]:
     """Return the latest pass, and every other result that is not already the reason for missing redundancy."""
     if not group.HasField("proof"):
         return []
-    passed = [result for result in group.proof.results if result.outcome == ProofOutcome.PASSED]
+    passed = [result for result in group.proof.results if includes_pass and result.outcome == ProofOutcome.PASSED]
     others = [result for result in group.proof.results if result.trouble and result.trouble not in group.alone]
     notes = [_format_result(result, time_formatter(result.time)) for result in (*others, *passed[:1])]
     is_decided = any(result.outcome != ProofOutcome.INCONCLUSIVE for result in group.proof.results)

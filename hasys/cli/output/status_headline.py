@@ -1,135 +1,171 @@
-"""The headline of ``hasys status``, which states a cause once so that the tables need not repeat it.
-
-Messages are recognized by their codes. One without a code, as from an older version, stays in its table.
-"""
+"""The sentences that say what has happened to the servers and the services, and what to do next."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Sequence
 
-from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.model.coded_messages import CodedText, concat, iter_coded_messages, join_texts, msg
+from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.api.schema.service_state import (
+    has_blocked_writes,
+    is_down,
+    is_failing_over,
+    is_serving,
+    is_start_pending,
+    list_lost_nodes,
+    needs_recovery,
+)
+from hasys.cli.output.printing import TimeFormatter
+from hasys.model.coded_messages import concat, msg
+from hasys.model.message_codes import Code, ReasonKind
+from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 
-_NO_MAJORITY, _RECOVER_HERE = "group_status.no_quorum", "consensus.recover_advice"
-_QUORUM_CODES = (_NO_MAJORITY, "group_status.nodes_keep_groups", "node_status.no_leader")
 _MAX_NAMES = 8
+_Named = Sequence[api.GroupView] | Sequence[api.NodeView]
 
 
-def list_headlines(status: api.StatusResponse) -> Iterator[str]:
-    """Yield the problem, its effect on the groups and the next step. Yield nothing if no node or group is down."""
-    lost, down = _lost_nodes(status), _groups_down(status)
-    causes = [*_find_messages([get_prose(group, "reason") for group in status.groups], _NO_MAJORITY)][:1]
-    if lost:
+def list_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) -> list[str]:
+    """Return the problem, its effect on the groups and the next step, or nothing if no node or group is down."""
+    return [*describe_situation(status, time_formatter), *_list_next_steps(status)]
+
+
+def describe_situation(status: api.StatusResponse, time_formatter: TimeFormatter) -> Iterator[str]:
+    """Yield the headlines without any advice."""
+    yield from _describe_lost_nodes(status, time_formatter)
+    down = [group for group in status.groups if is_down(group)]
+    if blocked := [group for group in down if has_blocked_writes(group)]:
+        yield msg("headline.writes_wait", "Writes to {names} are waiting.", names=_format_names(blocked))
+    down = [group for group in down if not has_blocked_writes(group)]
+    if known := [group for group in down if status.cluster.quorum or group.phase == Phase.FAILED]:
+        yield msg("headline.down", "{names} {en_is} down.", names=_format_names(known), en_is=_is(known))
+    if unknown := [group for group in down if not status.cluster.quorum and group.phase != Phase.FAILED]:
+        yield msg("headline.unknown", "Not known to be in service: {names}.", names=_format_names(unknown))
+    if pending := [group for group in status.groups if is_start_pending(group)]:
+        yield describe_pending_start(pending)
+    if not list_lost_nodes(status):
+        return
+    if moving := [group for group in status.groups if is_failing_over(group) and not is_start_pending(group)]:
+        yield msg("headline.moving", "{names} {en_is} failing over.", names=_format_names(moving), en_is=_is(moving))
+    alike: dict[tuple[bool, str, bool], list[api.GroupView]] = {}
+    for group in filter(is_serving, status.groups):
+        alike.setdefault((not has_failed_over(group), _format_actives(group), lacks_standby(group)), []).append(group)
+    yield from (describe_service(groups) for _, groups in sorted(alike.items()))
+
+
+def _describe_lost_nodes(status: api.StatusResponse, time_formatter: TimeFormatter) -> Iterator[str]:
+    if not (lost := list_lost_nodes(status)):
+        return
+    names = _format_names(lost)
+    if node := _find_cut_off_node(status):
+        yield msg("headline.cut_off", "{node} has a network fault, and cannot reach {names}.", node=node, names=names)
+    elif any(group.typed_reason.kind == ReasonKind.PEER_ALIVE for group in status.groups):
+        yield msg("headline.peer_alive", "{names} is unreachable, but seems to be running.", names=names)
+    elif any(map(is_down, status.groups)):
         # Silence does not prove that a machine is off, and a user who believes so may start its groups twice.
-        causes.insert(
-            0,
-            msg(
-                "headline.lost",
-                "{names} {en_is} down or unreachable",
-                names=_format_names(lost),
-                en_is="is" if len(lost) == 1 else "are",
-            ),
-        )
-    if causes:
-        yield msg("headline.problem", "Problem: {cause}.", cause=join_texts("; ", causes))
-    if down and status.cluster.quorum:
-        yield msg("headline.down", "Failed or blocked: {names}.", names=_format_names(down))
-    elif down:
-        yield msg("headline.unknown", "Not known to be in service: {names}.", names=_format_names(down))
-    serving = [group.name for group in status.groups if group.phase in ("Running", "Degraded")]
-    if lost and serving:
-        yield msg("headline.serving", "Still in service: {names}.", names=_format_names(serving))
-    if down:
-        advice = next(_find_messages([get_prose(node, "message") for node in status.nodes], _RECOVER_HERE), None)
-        if all(group.in_maintenance for group in status.groups if group.name in down):
-            # A group in maintenance mode is recovered only by name.
-            yield msg(
-                "headline.recover_group",
-                "To end the maintenance and bring the service back, run 'hasys recover {group}'.",
-                group=down[0],
-            )
-        elif isinstance(advice, CodedText):
-            yield msg(
-                "headline.recover_on",
-                "To bring the service back, run 'hasys recover' on {node}.",
-                node=advice.arguments["node"],
-            )
-        else:
-            yield msg("cli_status.recover_hint", "To bring the service back, run 'hasys recover'.")
-    elif lost and not (status.cluster.rival or status.cluster.heir or status.cluster.behind):
         yield msg(
-            "headline.repair",
-            "Start or reconnect {names}. For a machine that is beyond repair, see 'hasys node replace --help'.",
-            names=_format_names(lost),
+            "headline.lost",
+            "{names} {en_is} down or unreachable. Silence does not prove that a machine is off.",
+            names=names,
+            en_is=_is(lost),
         )
+    elif all(node.HasField("lost_since") for node in lost):
+        time = time_formatter(max((node.lost_since for node in lost), key=lambda since: since.seconds))
+        yield msg("headline.down_since", "{names} {en_is} down since {time}.", names=names, en_is=_is(lost), time=time)
+    else:
+        yield msg("headline.node_down", "{names} {en_is} down.", names=names, en_is=_is(lost))
 
 
-def without_repeated_causes(status: api.StatusResponse) -> api.StatusResponse:
-    """Return a copy of the status without the remarks that only follow from the headline."""
-    lost = _lost_nodes(status)
-    if status.cluster.quorum and not lost:
-        return status
-    result = api.StatusResponse()
-    result.CopyFrom(status)
-    stated = [*_QUORUM_CODES] * (not status.cluster.quorum) + [_RECOVER_HERE] * bool(_groups_down(status))
-    reports: list[api.NodeView | api.ResourceView | api.MonitorView] = [*result.nodes]
-    for group in result.groups:
-        reports += [*group.resources, *group.monitors]
-        set_prose(
-            group,
-            reason=_shorten(get_prose(group, "reason"), lost, stated),
-            alone=_shorten(get_prose(group, "alone"), lost, stated),
+def describe_pending_start(groups: Sequence[api.GroupView]) -> str:
+    """Say when a node without a leader will start these groups."""
+    names, node = _format_names(groups), ", ".join(groups[0].typed_reason.nodes)
+    wait = max(1, *(round(seconds(group.starts_in)) for group in groups))
+    if any(group.phase == Phase.FAILING_OVER for group in groups):
+        return msg(
+            "headline.takeover", "{node} takes over {names} in about {seconds} s.", node=node, names=names, seconds=wait
         )
-        for node in lost:
-            group.hindered.pop(node, None)
-    for report in reports:
-        set_prose(report, message=_shorten(get_prose(report, "message"), lost, stated))
-    return result
+    return msg("headline.start", "{node} starts {names} in about {seconds} s.", node=node, names=names, seconds=wait)
 
 
-def _shorten(text: str, lost: Collection[str], stated: Collection[str]) -> str:
-    """Remove the clauses that have one of the ``stated`` codes, or that only say that one of these nodes is lost."""
-    clauses: list[list[str]] = [[]]
-    for part in [piece for _, piece in text.pieces] if isinstance(text, CodedText) and not text.code else [text]:
-        if part == "; ":
-            clauses.append([])
-        elif isinstance(part, CodedText) and part.code == "placement.blocked_until_switchover":
-            is_stated = _follows_from_loss([part.arguments["cause"]], lost)
-            clauses[-1].append(part.arguments["reason"] if is_stated else part)
-        elif not (isinstance(part, CodedText) and part.code in stated):
-            clauses[-1].append(part)
-    kept = (concat(*parts) for parts in clauses if parts and not _follows_from_loss(parts, lost))
-    shortened = join_texts("; ", kept)
-    return text if shortened.startswith(";") else shortened  # Some advice is worded to follow its cause.
+def describe_service(groups: Sequence[api.GroupView]) -> str:
+    """Describe serving groups that agree in their node, in having failed over, and in having a Standby."""
+    first, names = groups[0], _format_names(groups)
+    if has_failed_over(first):
+        text = msg(
+            "headline.failed_over",
+            "{names} failed over to {node} in {seconds} s and {en_is} running.",
+            names=names,
+            node=first.active,
+            seconds=max(1, *(round(seconds(group.failover.took)) for group in groups)),
+            en_is=_is(groups),
+        )
+    else:
+        node = _format_actives(first)
+        text = msg("headline.serving", "{names} {en_is} running on {node}.", names=names, node=node, en_is=_is(groups))
+    subject = "It has" if len(groups) == 1 else "They have"
+    no_standby = msg("headline.no_standby", "{en_subject} no Standby.", en_subject=subject)
+    return concat(text, " ", no_standby) if lacks_standby(first) else text
 
 
-def _follows_from_loss(parts: list[str], lost: Collection[str]) -> bool:
-    match parts:
-        case [node, ": ", CodedText(code="placement.node_state")]:
-            return node in lost
-        case [CodedText(code="placement.node_lost") as text]:
-            return text.arguments["node"] in lost
-        case [CodedText(code="group_status.last_reported") as text]:
-            return text.arguments["state"] in ("Running", "Ok")
-    return any(_find_messages(parts, "replica_status.node_lost"))
+def has_failed_over(group: api.GroupView) -> bool:
+    """Return whether the group is where the loss of a node, which is still lost, has moved it."""
+    return group.failover.HasField("took") and group.failover.node == group.active
 
 
-def _find_messages(texts: list[str], code: str) -> Iterator[str]:
-    return (message for text in texts for message in iter_coded_messages(text) if message.code == code)
+def lacks_standby(group: api.GroupView) -> bool:
+    return not group.seats and "Standby" not in group.nodes.values()
 
 
-def _lost_nodes(status: api.StatusResponse) -> list[str]:
-    return [node.name for node in status.nodes if node.state == "Lost"]
+def is_takeover_under_way(status: api.StatusResponse) -> bool:
+    """Return whether any advice would only distract from a takeover that needs nobody."""
+    return any(is_start_pending(group) or is_failing_over(group) for group in status.groups)
 
 
-def _groups_down(status: api.StatusResponse) -> list[str]:
-    return [
-        group.name
-        for group in status.groups
-        if group.phase in ("Blocked", "Failed") and not (group.stopped or group.held_by)
-    ]
+def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
+    cluster, lost = status.cluster, list_lost_nodes(status)
+    if node := _find_cut_off_node(status):
+        yield msg("headline.repair_network", "Repair the network of {node}.", node=node)
+    if down := [group for group in status.groups if needs_recovery(group, status)]:
+        yield _advise_recovery(down, status)
+    elif lost and not (node or is_takeover_under_way(status) or cluster.rival or cluster.heir or cluster.behind):
+        names = _format_names(lost)
+        if cluster.policy and not cluster.quorum:  # The message of the lost node has the whole command.
+            yield msg("headline.reconnect", "Start or reconnect {names}.", names=names)
+        else:
+            yield msg(
+                "headline.repair",
+                "Start or reconnect {names}. For a machine that is beyond repair, see 'hasys node replace --help'.",
+                names=names,
+            )
 
 
-def _format_names(names: list[str]) -> str:
-    return ", ".join(names[:_MAX_NAMES]) + (f" (+{len(names) - _MAX_NAMES})" if len(names) > _MAX_NAMES else "")
+def _advise_recovery(down: Sequence[api.GroupView], status: api.StatusResponse) -> str:
+    if all(group.in_maintenance for group in down):  # A group in maintenance mode is recovered only by name.
+        return msg(
+            "headline.recover_group",
+            "To end the maintenance and bring the service back, run 'hasys recover {group}'.",
+            group=down[0].name,
+        )
+    if any(node.name == status.cluster.member and node.role != "Witness" for node in status.nodes):
+        return msg(
+            "headline.recover_on",
+            "To bring the service back, run 'hasys recover' on {node}.",
+            node=status.cluster.member,
+        )
+    return msg("cli_status.recover_hint", "To bring the service back, run 'hasys recover'.")
+
+
+def _find_cut_off_node(status: api.StatusResponse) -> str:
+    return next((node.name for node in status.nodes if node.message_code == Code.CUT_OFF), "")
+
+
+def _format_actives(group: api.GroupView) -> str:
+    return ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active")) or group.active
+
+
+def _is(subjects: _Named) -> str:
+    return "is" if len(subjects) == 1 else "are"
+
+
+def _format_names(subjects: _Named) -> str:
+    more = len(subjects) - _MAX_NAMES
+    return ", ".join(subject.name for subject in subjects[:_MAX_NAMES]) + (f" (+{more})" if more > 0 else "")

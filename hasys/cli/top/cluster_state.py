@@ -10,13 +10,17 @@ from typing import NamedTuple
 from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.service_state import is_lone_survivor
+from hasys.cli.observed_events import in_time_order
 from hasys.cli.output.cluster_status_tables import (
+    GUARD_NOT_ARMED,
     NOT_REDUNDANT,
     displayed_failover_mode,
     format_named_state,
     format_no_quorum,
 )
 from hasys.cli.output.printing import TimeFormatter, format_short_time
+from hasys.cli.output.status_headline import describe_situation, is_takeover_under_way
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.two_node_assumptions import describe_assumption
@@ -52,7 +56,14 @@ class ClusterSnapshot:
     objects: dict[Ref, pb.Object] = field(default_factory=dict)
     """The groups, resources and monitors, as reported by the watch."""
     events: tuple[pb.Event, ...] = ()
-    """The recent events, oldest first."""
+    """The recent events of the watch, oldest first."""
+    observed_events: tuple[pb.Event, ...] = ()
+    """The events that a member without a leader has listed."""
+
+    def list_events(self) -> list[pb.Event]:
+        """Return each recent event once, oldest first."""
+        by_key = {event_key(event): event for event in (*self.observed_events, *self.events)}
+        return in_time_order(by_key.values())[-MAX_EVENTS:]
 
     def with_status(self, status: api.StatusResponse) -> ClusterSnapshot:
         """Return a snapshot with a new cluster status."""
@@ -140,7 +151,10 @@ def _group_cells(group: api.GroupView) -> tuple[str, ...]:
 
 def _node_rows(snapshot: ClusterSnapshot) -> list[Row]:
     has_leader = bool(snapshot.status.cluster.leader)
-    return [Row(node.name, _node_cells(node, has_leader=has_leader)) for node in snapshot.status.nodes]
+    rows = [Row(node.name, _node_cells(node, has_leader=has_leader)) for node in snapshot.status.nodes]
+    if not has_leader and is_takeover_under_way(snapshot.status):  # The messages would advise commands.
+        return [Row(row.key, (*row.cells[:-1], "")) for row in rows]
+    return rows
 
 
 def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
@@ -154,7 +168,7 @@ def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
         else "none"
     )
     cpu, memory = (f"{node.figures.cpu:.0f}%", f"{node.figures.memory:.0f}%") if node.HasField("figures") else "--"
-    guard = msg("status_view.guard_not_armed", "guard not armed") if not guard_unknown and not node.guard.armed else ""
+    guard = GUARD_NOT_ARMED if not guard_unknown and not node.guard.armed else ""
     notes = [
         guard,
         get_prose(node, "message") or get_prose(node.guard, "message"),
@@ -178,9 +192,14 @@ def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
     """Return the event rows, newest first, because only a few fit on the screen."""
     format_time = snapshot.time_formatter()
     return [
-        Row(e.metadata.name, (format_time(e.time), e.reason, get_prose(e, "message")))
-        for e in reversed(snapshot.events)
+        Row(event_key(e), (format_time(e.time), e.reason, get_prose(e, "message")))
+        for e in reversed(snapshot.list_events())
     ]
+
+
+def event_key(event: pb.Event) -> str:
+    """Return what identifies an event both before and after its commit."""
+    return event.id or event.metadata.name
 
 
 def format_assumption(snapshot: ClusterSnapshot) -> str:
@@ -197,6 +216,10 @@ def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
             "{cluster}: no response from any server for {seconds:.0f} s; retrying (showing the last known state)",
             cluster=cluster.name,
             seconds=response_age,
+        )
+    if is_lone_survivor(snapshot.status):
+        return concat(
+            cluster.name, ": ", join_texts(" ", describe_situation(snapshot.status, snapshot.time_formatter()))
         )
     if not cluster.quorum:
         return concat(cluster.name, ": ", format_no_quorum(cluster))

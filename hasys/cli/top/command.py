@@ -12,6 +12,7 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.current_status import fetch_status
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -35,7 +36,7 @@ def top() -> None:
 
 async def _run(cluster: ClusterClient) -> None:
     """Run the application. The first request precedes taking over the terminal, so that its error stays readable."""
-    status = await cluster.status()
+    status = await fetch_status(cluster)
     from hasys.cli.top.app import TopApp  # imported lazily because Textual is large
 
     app = TopApp(cluster)

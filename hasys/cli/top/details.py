@@ -18,7 +18,7 @@ from hasys.cli.output.cluster_status_tables import (
 )
 from hasys.cli.output.printing import format_role_and_site
 from hasys.cli.output_translation import translate
-from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
+from hasys.cli.top.cluster_state import ClusterSnapshot, Subject, event_key
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.placement import start_order
 from hasys.v1 import api_pb2 as api
@@ -107,7 +107,7 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
             (f"  {m.name}", m.state, m.watches, m.node or "-", get_prose(m, "message")) for m in view.monitors
         )
     yield from _recent_event_lines(
-        snapshot, (e for e in snapshot.events if name in (e.regarding.group, e.regarding.name))
+        snapshot, (e for e in snapshot.list_events() if name in (e.regarding.group, e.regarding.name))
     )
 
 
@@ -205,7 +205,9 @@ def _node_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
                             for row in (PROCESS_COLUMNS, *map(process_row, view.figures.own)))  # fmt: skip
     groups = [f"{g.name} ({translate(g.nodes[name])})" for g in snapshot.status.groups if name in g.nodes]
     yield msg("top.node_groups", "groups: {groups}", groups=", ".join(groups) or msg("top.no_groups", "none"))
-    yield from _recent_event_lines(snapshot, (e for e in snapshot.events if e.node == name or e.regarding.name == name))
+    yield from _recent_event_lines(
+        snapshot, (e for e in snapshot.list_events() if e.node == name or e.regarding.name == name)
+    )
 
 
 def _metric_lines(view: api.NodeView) -> Iterator[str]:
@@ -256,12 +258,12 @@ def _monitor_lines(snapshot: ClusterSnapshot, key: str) -> Iterator[str]:
     )
     yield msg("top.monitor_message", "message: {message}", message=get_prose(monitor, "message") or "-")
     yield from _recent_event_lines(
-        snapshot, (e for e in snapshot.events if (e.regarding.group, e.regarding.name) == (group, name))
+        snapshot, (e for e in snapshot.list_events() if (e.regarding.group, e.regarding.name) == (group, name))
     )
 
 
 def _event_lines(snapshot: ClusterSnapshot, key: str) -> Iterator[str]:
-    event = next((e for e in snapshot.events if e.metadata.name == key), None)
+    event = next((e for e in snapshot.list_events() if event_key(e) == key), None)
     if event is None:
         yield msg("top.event_gone", "this event is no longer stored")
         return

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
 
 from hasys.api.schema.kinds import MEMBER_KINDS
 from hasys.cli.cluster_connection import ClusterClient
-from hasys.cli.top.cluster_state import ClusterSnapshot
+from hasys.cli.current_status import complete_status
+from hasys.cli.top.cluster_state import MAX_EVENTS, ClusterSnapshot
 from hasys.model.errors import Refused, Unavailable, Unknown
 
 _WATCHED_KINDS = ("Group", "Event", *MEMBER_KINDS)
@@ -32,10 +35,22 @@ class SnapshotFeed:
             tasks.create_task(_retry_forever(self._follow_objects))
 
     async def _watch_status(self) -> None:
+        newest = None
         async for status in self._cluster.watch_status():
             self.last_response_at = asyncio.get_running_loop().time()
+            await complete_status(status)
             self.snapshot = self.snapshot.with_status(status)
             self._on_change()
+            if status.cluster.observed and status.cluster.uncommitted_event != newest:
+                with suppress(Unavailable, Unknown):
+                    await self._list_observed_events()
+                    newest = status.cluster.uncommitted_event
+
+    async def _list_observed_events(self) -> None:
+        response = await self._cluster.list("Event", limit=MAX_EVENTS, observed=True)
+        events = tuple(obj.event for obj in response.objects if not obj.event.internal)
+        self.snapshot = replace(self.snapshot, observed_events=events)
+        self._on_change()
 
     async def _follow_objects(self) -> None:
         self.snapshot = self.snapshot.without_objects()  # a new watch reports no earlier deletions

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.reasons import group_reason
+from hasys.api.schema.service_state import is_failing_over
 from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
 from hasys.model import compat
 from hasys.model.coded_messages import concat, msg
@@ -42,6 +43,8 @@ _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 _APPLY_RECORD_PREFIX = "unfinished-apply."
 _MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
 """Continuing a rolling update would reboot servers, and replacing the CA needs every member."""
+_TAKEOVER_SECONDS = 60
+"""A group that is still starting this long after the failure may be waiting for something that only a step ends."""
 
 
 def diagnose(situation: Situation, request: Request) -> Plan:
@@ -401,6 +404,17 @@ class _Diagnosis:
     # ------------------------------------------------------------ without a majority
     def _diagnose_without_majority(self) -> None:
         situation, plan, down = self._situation, self._plan, list[api.GroupView]()
+        if pending := [group for group in self._selected_groups() if self._continues_by_itself(group)]:
+            plan.waits += (
+                msg(
+                    "recover.takeover_pending",
+                    "waiting for {group}, which needs no recovery: {reason}",
+                    group=group.name,
+                    reason=get_prose(group, "reason") or group.phase,
+                )
+                for group in pending
+            )
+            return
         if situation.absent:
             plan.findings.append(
                 msg(
@@ -430,6 +444,22 @@ class _Diagnosis:
                 (plan.obstacles if down or not self._views else plan.findings).append(obstacle)
             else:
                 self._propose_takeover(down)
+                plan.is_optional = not down and bool(situation.serving and plan.steps)
+        if plan.is_optional:
+            plan.findings.append(
+                msg(
+                    "recover.only_changes",
+                    "No service needs a recovery. While {node} is alone, only changes such as new settings are "
+                    "refused.",
+                    node=situation.node,
+                )
+            )
+
+    def _continues_by_itself(self, group: api.GroupView) -> bool:
+        """Return whether an automatic takeover, or the pause of the writes, is about to end."""
+        is_recent = self._status.cluster.time.seconds - group.failover.time.seconds < _TAKEOVER_SECONDS
+        is_starting = is_failing_over(group) and is_recent
+        return is_starting or group_reason(group).kind in (ReasonKind.START_PENDING, ReasonKind.WRITES_PAUSED)
 
     def _explain_no_takeover(self) -> str:
         situation = self._situation

@@ -95,6 +95,8 @@ class Plan:
     """The changes that are in progress."""
     left_alone: dict[str, bool] = field(default_factory=dict)
     """The groups that stay down, each with whether an operator has stopped it. The others are in maintenance mode."""
+    is_optional: bool = False
+    """Whether the groups serve, so that the steps only make the cluster accept changes again."""
 
     @property
     def risks(self) -> list[Risk]:

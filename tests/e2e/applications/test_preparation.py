@@ -53,7 +53,7 @@ def replace_n2(office: Office, software: Software) -> None:
     command = f"hasys member replace n2 n2 --address {ADDRESSES['n4']} --yes"
     instructions = office.sh("n1", f"{command} --timeout 1s", check=False).output
     office.sh("n2", re.findall(r"hasys join \S{20,}", instructions)[-1], "y")
-    office.wait_success("n1", "hasys status | grep 'n2 .*Drained'")
+    office.wait_success("n1", "hasys status -o wide | grep 'n2 .*Drained'")
     office.sh("n1", "hasys status")
     assert office.sh("n1", f"{command} --timeout 90s", check=False).status == 0, office["n2"].run(_LOGS).output
 

@@ -188,7 +188,12 @@ def test_detection_time_of_two_nodes_with_takeovers_is_changed_in_the_form(site:
     click(tab, "en", "review.open")
     tab.get_by_role("button", name="Save", exact=True).click()
     wait_for(tab, "en", tab.get_by_text("0 unsaved changes"), ADMINISTRATOR, seconds=30)
-    until(lambda: "detection 20s (2s x 10)" in " ".join(site.hasys("status").split()), 60, "the new time", every=1)
+    until(
+        lambda: "detection 20s (2s x 10)" in " ".join(site.hasys("status", "-o", "wide").split()),
+        60,
+        "the new time",
+        every=1,
+    )
     site.wait_serving()
 
 

@@ -198,7 +198,7 @@ def test_scheduled_drill_runs_and_status_shows_last_success(shop: ShopCluster) -
             return report.get("proven") is True and report["began"] != last_began
 
         shop.cluster.wait(has_new_drill, 240, "a drill by the schedule")
-        assert has_message(shop.cluster.hasys("status"), "drill_summary.passed", node=standby)
+        assert has_message(shop.cluster.hasys("status", "-o", "wide"), "drill_summary.passed", node=standby)
     finally:
         shutil.rmtree(drop_in_dir)
         machine.run("systemctl", "daemon-reload")

@@ -47,7 +47,7 @@ def outage_after_power_loss(cluster: Cluster) -> float:
 
 def test_failover_with_a_witness_follows_the_setting_of_init_and_a_later_change(lab: Lab) -> None:
     cluster = start_cluster(lab, "1s", 3)
-    assert english("status_view.detection", duration="3s", detection="1s x 3") in cluster.hasys("status")
+    assert english("status_view.detection", duration="3s", detection="1s x 3") in cluster.hasys("status", "-o", "wide")
     active = cluster.settle(GROUP)
     epoch = cluster.group(GROUP)["epoch"]
     lab.partition([active], [name for name in cluster.members if name != active])
@@ -81,5 +81,7 @@ def test_takeover_on_two_nodes_follows_the_setting_of_init_and_a_later_change(la
     assert 6.8 < outage_after_power_loss(cluster) < 9.5
     cluster.settle(GROUP)
     cluster.hasys("config", "set", "cluster", "detection.misses=12", timeout=90)
-    assert english("status_view.detection", duration="12s", detection="1s x 12") in cluster.hasys("status")
+    assert english("status_view.detection", duration="12s", detection="1s x 12") in cluster.hasys(
+        "status", "-o", "wide"
+    )
     assert 11.8 < outage_after_power_loss(cluster) < 15.5

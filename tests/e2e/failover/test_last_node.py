@@ -57,7 +57,7 @@ def test_active_outlives_witness_and_standby_and_failover_returns_with_them(lab:
     env = start_without(lab, "w")
     continue_without(env, "n2")
     reboot(env, "n1")
-    assert has_message(env.cluster.on_node("n1", "status").stdout, "status_view.no_quorum_groups_kept")
+    assert has_message(env.cluster.on_node("n1", "status", "-o", "wide").stdout, "status_view.no_quorum_groups_kept")
     lab.power_on("w")
     wait_for_mode(env, english("last_node.awaits_node", node="n2"))
     reboot(env, "n1")

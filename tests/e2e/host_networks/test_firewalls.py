@@ -27,7 +27,7 @@ def create_cluster_with_printed_commands(servers: Servers) -> None:
     output = run_and_open("n1", f"hasys init --cluster shop {members} --start")
     for name, command in re.findall(r"on (\w+): +(hasys join \S+)", output):
         run_and_open(name, command)
-    servers.wait_success("w", "hasys status | grep -c ' Ready ' | grep -qx 3")
+    servers.wait_success("w", "hasys status -o wide | grep -c ' Ready ' | grep -qx 3")
 
 
 def firewall_advice(servers: Servers, name: str) -> str:

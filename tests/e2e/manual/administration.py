@@ -50,7 +50,7 @@ def node_states(servers: Servers, machine: str = "n1") -> dict[str, str]:
 
 def wait_state(servers: Servers, node: str, state: str, machine: str = "n1") -> None:
     """Wait until ``hasys status`` shows a node in the given state."""
-    servers.wait_success(machine, f"hasys status | grep -E '^{node} .* {state}\\b'")
+    servers.wait_success(machine, f"hasys status -o wide | grep -E '^{node} .* {state}\\b'")
 
 
 def wait_voting(servers: Servers, *names: str) -> None:

@@ -186,6 +186,6 @@ class Servers:
         worker_logs = "find /run/hasys -name directories.log -exec tail -n 40 {} +"
         commands += [(machine, worker_logs) for machine in running]
         commands += [
-            (machine, "timeout 15 hasys status; timeout 15 hasys events --limit 25") for machine in running[:1]
+            (machine, "timeout 15 hasys status -o wide; timeout 15 hasys events --limit 25") for machine in running[:1]
         ]
         return "\n".join(f"--- {m.name}# {command}\n{m.run(command, check=False).output}" for m, command in commands)

@@ -147,7 +147,7 @@ def test_drills(servers: Servers, page: Reader) -> None:
     before = servers.wait_redundant("web")
     report = page.run_through("hasys doctor drill")
     expect_phrases(page, report, "RESULT AFTER REASON", "page Monitor Ok", "web started on n2 in")
-    expect_phrases(page, run_inline(servers, "n1", "hasys status"), "last drill passed on n2")
+    expect_phrases(page, run_inline(servers, "n1", "hasys status web"), "last drill passed on n2")
 
     page.run_through("--for")
     assert "Hello from n2" in page.run_through("--exec")

@@ -158,7 +158,7 @@ def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
 
 def _resolve_split_brain(servers: Servers, page: Reader) -> None:
     servers.lab.partition(PRIMARY_SITE, ["dr1"])
-    servers.wait_success("n1", "hasys status | grep '^dr1 ' | grep -vw Ready")
+    servers.wait_success("n1", "hasys status -o wide | grep '^dr1 ' | grep -vw Ready")
     run_inline(servers, "dr1", "hasys cluster site recover --others-are-off --yes")
     servers.wait_page(REMOTE_URL, "Hello from dr1")
     servers.lab.heal()

@@ -17,6 +17,6 @@ def test_failure_detection(servers: Servers, page: Reader) -> None:
     commands = re.findall(r"hasys join \S{20,}", page.run_through("hasys init"))
     for name, command in zip(("n2", "w"), commands, strict=True):
         servers[name].run(command)
-    servers.wait_success("n1", "hasys status | grep -F 'detection 3s (1s x 3)'")
+    servers.wait_success("n1", "hasys status -o wide | grep -F 'detection 3s (1s x 3)'")
     page.run_rest()
-    run_inline(page, "n1# hasys status", "detection 2s (500ms x 4)")
+    run_inline(page, "n1# hasys status -o wide", "detection 2s (500ms x 4)")

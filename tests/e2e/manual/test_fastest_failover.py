@@ -12,6 +12,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 def test_fastest_failover(servers: Servers, page: Reader) -> None:
     servers.create_cluster()
     page.run_through("profile=fastest")
-    servers.wait_success("n1", "hasys status | grep -F 'profile fastest'")
+    servers.wait_success("n1", "hasys status -o wide | grep -F 'profile fastest'")
     servers.wait_success("n1", "hasys doctor | grep -F 'short lease'")
     page.run_rest()

@@ -17,7 +17,8 @@ def test_gateway_policy(servers: Servers, page: Reader) -> None:
     Router(servers.lab).machine.run("ip", "addr", "add", "192.0.2.254/24", "dev", "eth0")
     assert "returned 8 of 8 echoes" in page.run_through("hasys init", answers="y\ny")
     assert "returned 8 of 8 echoes" in page.run_through("hasys join")
-    assert "policy gateway assumes" in page.run_through("hasys status")
+    assert "policy gateway" in page.run_through("hasys status")
+    run_inline(page, "n1# hasys status -o wide", "policy gateway assumes")
     assert "192.0.2.254" in page.run_rest()
     servers.follow("guides/install.md", "Start a web server")
     servers.wait_redundant("web")
@@ -29,5 +30,6 @@ def test_gateway_policy(servers: Servers, page: Reader) -> None:
 
     servers["n1"].power_off()
     servers.wait_page(WEB, "Hello from n2")
+    servers.wait_success("n2", "hasys status | grep 'web failed over to n2 in .* It has no Standby'")
     servers["n1"].power_on()
     servers.wait_success("n1", "hasys status | grep -E '^web +Running +n2 +n1'")

@@ -103,7 +103,7 @@ def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tm
     assert versions(servers)["n1"] != LATER_VERSION
     assert has_message(upgrade.run_rest(), "renew.restarted", node="n1", role="agent")
     upgrade.assert_finished()
-    servers.wait_success("n1", f"hasys status | grep '^n1 .*{LATER_VERSION}'")
+    servers.wait_success("n1", f"hasys status -o wide | grep '^n1 .*{LATER_VERSION}'")
     assert has_message(run(servers, "n1", "hasys node upgrade"), "renew.up_to_date", node="n1")
     assert servers["n1"].run(WEB_PROCESS).output == web_process
     servers.wait_redundant("web")

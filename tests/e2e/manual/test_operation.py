@@ -43,7 +43,7 @@ def servers(cluster: Servers) -> Servers:
 @pytest.mark.page("guides/test-failover.md", "Predict what happens if a server fails")
 @pytest.mark.page("guides/split-brain.md", "Force a failover")
 def test_daily_operation(servers: Servers, pages: Reader) -> None:
-    assert "quorum" in pages.run_through("hasys status").splitlines()[0]
+    assert re.search(r"web +Running +n1 +n2 +192\.0\.2\.100", pages.run_through("hasys status"))
     assert re.search("EXPECTED +AT MOST", pages.run_only("hasys doctor what-if"))
     pages.run_through("--dry-run")
     assert servers.get(WEB) == "Hello from n1"
@@ -180,9 +180,9 @@ def test_troubleshooting(servers: Servers, pages: Reader) -> None:
 
     assert "n1 is lost: no keep-alive" in pages.run_through("hasys events --history")
     pages.run_through("profile=wan")
-    assert "profile wan" in run(servers, "n1", "hasys status").splitlines()[0]
+    assert "profile wan" in run(servers, "n1", "hasys status -o wide").splitlines()[0]
     run(servers, "n1", "hasys config set cluster profile=default")
-    assert "profile wan" not in run(servers, "n1", "hasys status")
+    assert "profile wan" not in run(servers, "n1", "hasys status -o wide")
     assert "n2" in run(servers, "n1", "tar -tf hasys-support-*")
     assert "only root can read the settings in" in refusal(servers, "n1", "cd /; runuser -u nobody hasys status")
     assert servers.get(WEB) == "Hello from n2"

@@ -114,7 +114,9 @@ def test_active_upgrade_is_not_disturbed(servers: Servers) -> None:
     # needrestart restarts services from such a hook, after dpkg has exited.
     servers.write(active, "/etc/apt/apt.conf.d/99needrestart", f'DPkg::Post-Invoke {{ "{NEEDRESTART}"; }};')
     _start_paused_upgrade(servers, active, 3)
-    status = servers.wait_success(active, "hasys status | tr -s ' \\n' ' ' | grep 'suspended for a package upgrade'")
+    status = servers.wait_success(
+        active, "hasys status -o wide | tr -s ' \\n' ' ' | grep 'suspended for a package upgrade'"
+    )
     assert "waiting for the package upgrade to finish" in status
     servers[active].run("! systemctl is-active mariadb")
     _finish_upgrade(servers, active)

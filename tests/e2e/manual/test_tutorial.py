@@ -42,7 +42,7 @@ def test_first_cluster(servers: Servers, page: Reader, tiebreaker: str) -> None:
     page.run_through("curl")
     if tiebreaker == "witness":
         servers.wait_success("n1", "hasys status | grep Lost")
-        assert "not redundant" in run(servers, "n1", "hasys status")
+        assert "no Standby" in run(servers, "n1", "hasys status")
         assert "n2" in run(servers, "n1", "hasys events --history web")
     servers["n2"].power_on()
     assert servers.wait_redundant("web")["active"] == "n1"

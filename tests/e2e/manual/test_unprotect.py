@@ -21,7 +21,7 @@ def test_postgresql_commits_without_its_dead_standby_and_can_be_protected_again(
     servers.wait_redundant("postgresql")
     n1.run(_sql("insert into orders values (2)"))
     n2.power_off()
-    servers.wait_success("n1", "hasys status | grep 'n2.*Lost'")
+    servers.wait_success("n1", "hasys status -o wide | grep 'n2.*Lost'")
 
     print(n1.run("hasys unprotect postgresql --yes").output)
     n1.run(_sql("insert into orders values (3)"))
@@ -29,7 +29,7 @@ def test_postgresql_commits_without_its_dead_standby_and_can_be_protected_again(
     n1.run("! grep -ril hasys /etc/postgresql && grep ^auto /etc/postgresql/15/main/start.conf")
 
     n2.power_on()
-    servers.wait_success("n1", "hasys status | grep 'n2.*Ready'")
+    servers.wait_success("n1", "hasys status -o wide | grep 'n2.*Ready'")
     print(n1.run(PROTECT).output)
     servers.wait_redundant("postgresql")
     n1.run("hasys switchover postgresql --to n2")

@@ -251,7 +251,11 @@ def test_what_only_the_stop_action_releases_is_never_held_by_two_reachable_nodes
     with pytest.raises(LabError):
         cluster.hasys("switchover", "web", "--timeout", "1s")
     until(lambda: "StopBlocked" in cluster.hasys("events"), 60, "the stop after the fence to fail")
-    until(lambda: "stop action has not succeeded" in cluster.hasys("status"), 60, "the status to name the blocker")
+    until(
+        lambda: "stop action has not succeeded" in cluster.hasys("status", "-o", "wide"),
+        60,
+        "the status to name the blocker",
+    )
     assert holders() == ["n1"]
     n1.run("rm", "/srv/busy")
     assert cluster.wait_redundant("web") == "n2"

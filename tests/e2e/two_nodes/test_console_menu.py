@@ -77,7 +77,11 @@ def wait_serving(cluster: Cluster) -> None:
 
 
 def wait_status(cluster: Cluster, node: str, text: str) -> None:
-    until(lambda: text in cluster.on_node(node, "status").stdout, 30, f"the status on {node} to show {text!r}")
+    until(
+        lambda: text in cluster.on_node(node, "status", "-o", "wide").stdout,
+        30,
+        f"the status on {node} to show {text!r}",
+    )
 
 
 def test_groups_and_the_node_are_stopped_started_and_repaired(cluster: Cluster) -> None:
@@ -176,7 +180,9 @@ def test_lone_active_stops_and_recovers_its_group_in_korean(cluster: Cluster) ->
         menu.answer("메뉴로 돌아가려면", "")
         menu.answer("번호를 입력하십시오", START_GROUP)
         menu.answer("번호를 입력하십시오", "1")
-        menu.answer("yes를 입력하십시오", "예")
+        # The node resumes its group by itself. Once it has announced that, the command waits instead of asking.
+        if menu.terminal.comes_before("yes를 입력하십시오", "메뉴로 돌아가려면"):
+            menu.answer("yes를 입력하십시오", "예")
         wait_serving(cluster)
         menu.answer("메뉴로 돌아가려면", "")
         menu.terminal.expect("번호를 입력하십시오: ")

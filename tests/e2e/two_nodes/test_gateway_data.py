@@ -190,7 +190,11 @@ def test_forced_failover_acknowledges_writes(pair: GatewayServices) -> None:
     active, standby = pair.settle()
     pair.router.power_off()
     pair.lab.power_off(active)
-    until(lambda: "no quorum" in pair.cluster.on_node(standby, "status").stdout, WAIT_SECONDS, "the loss of quorum")
+    until(
+        lambda: "no quorum" in pair.cluster.on_node(standby, "status", "-o", "wide").stdout,
+        WAIT_SECONDS,
+        "the loss of quorum",
+    )
     for service in pair.services:
         result = pair.cluster.on_node(standby, "failover", service.group, "--force", "--to", standby, "--yes")
         assert result.returncode == 0, result.stderr

@@ -50,7 +50,11 @@ class Database:
 
     def force(self, node: str, *options: str) -> subprocess.CompletedProcess[str]:
         """Fail over manually, once the node has noticed that it has no majority."""
-        until(lambda: "no quorum" in self.cluster.on_node(node, "status").stdout, WAIT_SECONDS, "the loss of quorum")
+        until(
+            lambda: "no quorum" in self.cluster.on_node(node, "status", "-o", "wide").stdout,
+            WAIT_SECONDS,
+            "the loss of quorum",
+        )
         return self.cluster.on_node(node, "failover", "db", "--force", "--to", node, "--yes", *options)
 
     def assert_no_commits(self, seconds: float) -> None:
@@ -158,7 +162,11 @@ def test_safe_policy_quarantines_the_commits_that_a_manual_failover_gives_up() -
 
         # A replica that knows that it is outdated needs --accept-loss.
         lab.machines["n1"].run("sh", "-c", "chmod 0 /var/lib/postgresql/*/main && pkill -9 -x postgres")
-        until(lambda: "only the replica on n2" in db.cluster.hasys("status"), WAIT_SECONDS, "n1 to be dropped")
+        until(
+            lambda: "only the replica on n2" in db.cluster.hasys("status", "-o", "wide"),
+            WAIT_SECONDS,
+            "n1 to be dropped",
+        )
         lab.power_off("n2")
         lab.machines["n1"].run("sh", "-c", "chmod 700 /var/lib/postgresql/*/main")
         assert "--accept-loss" in db.force("n1").stderr

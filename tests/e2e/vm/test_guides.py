@@ -101,7 +101,7 @@ def cause_split_brain(servers: GuestServers) -> None:
         " && echo discarded >/mnt/note && umount /mnt && drbdadm secondary data && systemctl start hasys-shop-n2"
     )
     servers["n1"].run(f"{SQL} 'insert into shop.orders values (2)'")
-    servers.wait_success("w", "hasys status | grep -E '^n2 +Voter +Ready'")
+    servers.wait_success("w", "hasys status -o wide | grep -E '^n2 +Voter +Ready'")
 
 
 @pytest.mark.page(
@@ -184,6 +184,6 @@ def test_watchdog(servers: GuestServers, page: Reader) -> None:
     assert "NodeWentDown" in page.run_only("hasys events")
 
     page.run_rest()
-    servers.wait_success("w", "hasys status | grep -E '^n1 +Voter +Ready.* armed '")
+    servers.wait_success("w", "hasys status -o wide | grep -E '^n1 +Voter +Ready.* armed '")
     assert "did not stop" not in n1.run("dmesg").output, "the guard has disarmed the watchdog"
     servers["n1"].run("hasys delete group web")

@@ -26,6 +26,8 @@ class FakeCluster:
     view: api.StatusResponse = field(default_factory=api.StatusResponse)
     later_views: list[api.StatusResponse] = field(default_factory=list)
     """The views that ``watch_status`` yields after ``view``."""
+    uncommitted: list[pb.Event] = field(default_factory=list)
+    """The events that a listing adds if ``view`` is the observation of a member without a leader."""
     changes: list[Callable[[FakeCluster], Sequence[api.Change]]] = field(default_factory=list)
     operations: list[pb.OperationSpec] = field(default_factory=list)
     what_if_requests: list[api.WhatIfRequest] = field(default_factory=list)
@@ -54,7 +56,9 @@ class FakeCluster:
 
     async def __aexit__(self, *_: object) -> None: ...
 
-    def put(self, *messages: pb.Group | pb.VirtualIP | pb.Application | pb.Event | pb.Operation | pb.Node) -> None:
+    def put(
+        self, *messages: pb.Group | pb.VirtualIP | pb.Application | pb.Event | pb.Operation | pb.Node | pb.Monitor
+    ) -> None:
         for message in messages:
             obj = wrap(message)
             self.objects[ref_of(obj)] = obj
@@ -77,7 +81,7 @@ class FakeCluster:
         return response
 
     async def list(
-        self, kind: str = "", group: str = "", *, limit: int = 0, stale: bool = False,
+        self, kind: str = "", group: str = "", *, limit: int = 0, stale: bool = False, observed: bool = False,
         events: api.EventFilter | None = None, labels: Mapping[str, str] | None = None,
     ) -> api.ListResponse:  # fmt: skip
         """List objects like an older server, which ignores the event filter and the labels."""
@@ -87,7 +91,11 @@ class FakeCluster:
             if kind in ("", ref.kind) and (not group or group_of(obj) == group)
         ]
         newest = sorted(matching, key=lambda obj: -metadata(obj).resource_version)
-        return api.ListResponse(objects=newest[:limit] if limit else matching, resource_version=7)
+        response = api.ListResponse(objects=newest[:limit] if limit else matching, resource_version=7)
+        if observed and self.view.cluster.observed:
+            response.member = self.view.cluster.member
+            response.objects.extend(map(wrap, self.uncommitted if kind == "Event" else ()))
+        return response
 
     async def get(self, kind: str, name: str, group: str = "") -> pb.Object:
         obj = self.objects.get(Ref(kind, group, name))

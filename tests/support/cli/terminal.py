@@ -55,6 +55,12 @@ class Terminal:
             assert self._read(), f"ended before it printed {text!r}: {self.pending.decode(errors='replace')}"
         self.pending = self.pending[self.pending.index(text.encode()) + len(text.encode()) :]
 
+    def comes_before(self, text: str, other: str) -> bool:
+        """Read until one of two texts appears, and return whether that is ``text``. It remains to be matched."""
+        while text.encode() not in self.pending and other.encode() not in self.pending:
+            assert self._read(), f"ended before it printed {text!r}: {self.pending.decode(errors='replace')}"
+        return text.encode() in self.pending
+
     def read_to_end(self) -> str:
         """Wait for the command to exit and return the output that follows the last match."""
         while self._read():

@@ -90,7 +90,9 @@ class Cluster(cluster.Cluster):
     def diagnostics(self) -> str:
         """Return the status, the latest events and the end of each machine's log."""
         logs = [f"--- log of {name}\n{self.machine(name).tail(5)}" for name in self.members]
-        return "\n".join([self._format_output("status"), self._format_output("events", "--limit", "15"), *logs])
+        return "\n".join(
+            [self._format_output("status", "-o", "wide"), self._format_output("events", "--limit", "15"), *logs]
+        )
 
     def _format_output(self, *argv: str) -> str:
         try:

@@ -44,7 +44,7 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: setattr(v.groups[0], "redundant", False), 1, "web would not survive"),
         (lambda v: setattr(v.groups[0].adoption, "phase", "Reverted"), 1, "web is not managed by hasys"),
         (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is paused"),
-        (lambda v: setattr(v.cluster, "quorum", False), 2, "no majority"),
+        (lambda v: setattr(v.cluster, "quorum", False), 1, "no majority"),
         (lambda v: setattr(v.nodes[1], "state", "Lost"), 1, "n2 is Lost"),
         (lambda v: setattr(v.nodes[1], "message", "unreachable at 10.0.1.2"), 1, "n2: unreachable at 10.0.1.2"),
         (lambda v: v.nodes[0].certificate_ends.FromSeconds(0), 1, "the certificate of n1 expires on 1970-01-01"),

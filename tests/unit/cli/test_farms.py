@@ -39,7 +39,7 @@ def test_status_shows_each_nodes_share_of_farm_clients(hasys: Run, cluster: Fake
     farm.seats.add(node="n2", phase="Running", percent=50)
     farm.seats.add(node="n3", phase="Failed", why="nginx is Failed: no config")
     cluster.view = view
-    output = hasys("status").stdout
+    output = hasys("status", "-o", "wide").stdout
     for text in ("2 of 3", "clients: 50 %", english("status_view.relay"), "nginx is Failed: no config"):
         assert text in output
     (group,) = json.loads(hasys("status", "-o", "json").stdout)["groups"]

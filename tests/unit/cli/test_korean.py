@@ -102,7 +102,8 @@ def korean_cluster(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Fak
 
 
 def test_human_readable_output_is_korean(hasys: Run, korean_cluster: FakeCluster) -> None:
-    assert "이중화 안 됨: plant-a-server-01: 응답 없음, 연결 유지 신호 없음" in hasys("status").stdout
+    assert "이중화 안 됨: plant-a-server-01: 응답 없음, 연결 유지 신호 없음" in hasys("status", "-o", "wide").stdout
+    assert "plant-a-server-01 노드가 꺼졌거나 연결되지 않습니다" in hasys("status").stdout
     assert "노드가 응답하지 않습니다: 연결 유지 신호 없음 (701ms)" in hasys("events").stdout
     assert "수동 절체" in hasys("history").stdout
     assert "노드에서 실패했습니다" in hasys("describe", "group", "web").stdout

@@ -96,7 +96,7 @@ def test_several_objects_can_be_named_and_missing_ones_are_reported(hasys: Run, 
     ("command", "lines"),
     [
         ("get groups", 3), ("get group,nodes -A", 9), ("get groups -l team=post", 2), ("get vip -n web", 2),
-        ("get vip -n mail", 0), ("status -g web", 8), ("status group/web", 8), ("history -g web", 1),
+        ("get vip -n mail", 0), ("status -g web", 7), ("status group/web", 7), ("history -g web", 1),
     ],
 )  # fmt: skip
 def test_list_commands_accept_kubectl_style_arguments(

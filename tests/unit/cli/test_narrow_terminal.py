@@ -17,7 +17,16 @@ from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
 
-COMMANDS = ("status", "events", "history", "history scada-historian", "get events", "get op", "describe group web")
+COMMANDS = (
+    "status",
+    "status -o wide",
+    "events",
+    "history",
+    "history scada-historian",
+    "get events",
+    "get op",
+    "describe group web",
+)
 
 
 @pytest.fixture(autouse=True)
@@ -81,6 +90,7 @@ def test_events_and_history_show_exact_times_on_request(hasys: Run, width: int) 
 
 @pytest.mark.parametrize("width", [80], indirect=True)
 def test_disabled_automatic_failover_is_shown_on_narrow_terminal(hasys: Run, width: int) -> None:
-    lines = hasys("status").stdout.splitlines()
+    assert has_message(hasys("status").stdout, "status_view.failover_paused")
+    lines = hasys("status", "-o", "wide").stdout.splitlines()
     index = next(number for number, line in enumerate(lines) if line.startswith("cctv "))
     assert has_message(f"{lines[index]}{lines[index + 1]}", "status_view.failover_paused")

@@ -56,7 +56,7 @@ def test_json_reference_lists_every_state(field: str, states: type[StrEnum]) -> 
 
 def test_piped_output_has_key_facts_and_no_control_characters(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
-    output = hasys("status").stdout
+    output = hasys("status", "-o", "wide").stdout
     leader = english("status_view.leader", leader="n1", term=4)
     bound = english("status_view.failover_bound", bound="1.4s")
     for text in ("cluster demo", leader, "quorum", bound, "n1", "Ready", "armed", "web", "Running", "VirtualIP/web-ip"):
@@ -66,8 +66,7 @@ def test_piped_output_has_key_facts_and_no_control_characters(hasys: Run, cluste
 
 
 def test_status_without_quorum_needs_no_root(hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    unreadable = Mock(exists=Mock(side_effect=PermissionError))
-    monkeypatch.setattr("hasys.node.recovery.quorum_override.guard_socket_path", lambda *_: unreadable)
+    monkeypatch.setattr("asyncio.open_unix_connection", Mock(side_effect=PermissionError))
     cluster.view = contract_view()
     cluster.view.cluster.quorum = False
     assert has_message(hasys("status").stdout, "status_view.no_quorum_leases_expire")
@@ -96,14 +95,14 @@ def test_assumption_of_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster
     cluster.view.cluster.policy = policy
     assumption = json.loads(hasys("status", "-o", "json").stdout)["cluster"]["assumption"]
     assert assumption
-    assert has_message(" ".join(hasys("status").stdout.split()), "assumption.line", assumption=assumption)
+    assert has_message(" ".join(hasys("status", "-o", "wide").stdout.split()), "assumption.line", assumption=assumption)
 
 
 @pytest.mark.parametrize("kind", ["disk", "nfs", "smb", "s3"])
 def test_assumption_of_arbiter_depends_on_its_storage(hasys: Run, cluster: FakeCluster, kind: str) -> None:
     cluster.view = contract_view()
     cluster.view.cluster.policy, cluster.view.cluster.arbiter = "arbiter", kind
-    assert has_message(" ".join(hasys("status").stdout.split()), f"arbiter_assumption.{kind}")
+    assert has_message(" ".join(hasys("status", "-o", "wide").stdout.split()), f"arbiter_assumption.{kind}")
 
 
 @proves("A30")
@@ -127,12 +126,12 @@ def test_reason_for_missing_standby_is_shown_exactly_once(hasys: Run, cluster: F
     cluster.view = contract_view()
     group = cluster.view.groups[0]
     group.nodes["n2"], group.hindered["n2"] = "Failed", "web-app failed on n2: exit code 7"
-    assert hasys("status").stdout.count("n2: web-app failed on n2: exit code 7") == 1
+    assert hasys("status", "-o", "wide").stdout.count("n2: web-app failed on n2: exit code 7") == 1
     not_redundant = english("status_view.not_redundant")
     group.redundant, group.alone, group.hindered["n2"] = False, "n2: Lost, no keep-alive", "Lost, no keep-alive"
-    assert f"  {not_redundant}: n2: Lost, no keep-alive\n" in hasys("status").stdout
+    assert f"  {not_redundant}: n2: Lost, no keep-alive\n" in hasys("status", "-o", "wide").stdout
     group.reason = "n1 is full; no node is better: n2: Lost, no keep-alive"
-    assert f"  {group.reason}; {not_redundant}\n" in hasys("status").stdout
+    assert f"  {group.reason}; {not_redundant}\n" in hasys("status", "-o", "wide").stdout
     parsed = json.loads(hasys("status", "-o", "json").stdout)["groups"][0]
     assert (parsed["alone"], parsed["hindered"]) == ("n2: Lost, no keep-alive", {"n2": "Lost, no keep-alive"})
 
@@ -140,12 +139,9 @@ def test_reason_for_missing_standby_is_shown_exactly_once(hasys: Run, cluster: F
 def test_stopped_group_shows_user_time_and_start_command(hasys: Run, cluster: FakeCluster) -> None:
     group = cluster.view.groups.add(name="web", phase="Stopped", reason="stop by kim: new disk", stopped=True)
     group.since.FromJsonString("2026-12-23T22:10:00Z")
-    assert (
-        "  stop by kim: new disk; "
-        + english("status_view.stopped_since", time="2026-12-23T22:10:00.000Z", group="web")
-        + "\n"
-        in hasys("status").stdout
-    )
+    output = hasys("status").stdout
+    assert "web: stop by kim: new disk\n" in output
+    assert has_message(output, "status_view.stopped_since", time="2026-12-23T22:10:00.000Z", group="web")
     parsed = json.loads(hasys("status", "-o", "json").stdout)["groups"][0]
     assert (parsed["stopped"], parsed["since"]) == (True, "2026-12-23T22:10:00.000Z")
 
@@ -220,7 +216,7 @@ def test_status_without_leader_omits_facts_that_member_cannot_know(hasys: Run, c
     cluster.view.cluster.ClearField("failover_bound")
     cluster.view.groups[0].ClearField("failover_bound")
     cluster.view.nodes[0].guard.armed = False
-    output = hasys("status").stdout
+    output = hasys("status", "-o", "wide").stdout
     assert has_message(output, "status_view.no_quorum_leases_expire")
     assert not has_message(output, "status_view.guard_not_armed")
     assert "0s" not in output
@@ -237,9 +233,9 @@ def test_empty_cluster_suggests_a_module_only_when_it_has_quorum(hasys: Run, clu
 
 def test_long_failover_bound_is_rounded_and_explained(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
-    assert not has_message(hasys("status").stdout, "status_view.bound_note")
+    assert not has_message(hasys("status", "-o", "wide").stdout, "status_view.bound_note")
     cluster.view.groups[0].failover_bound.FromMilliseconds(606_201)
-    output = hasys("status").stdout
+    output = hasys("status", "-o", "wide").stdout
     assert ("10m7s" in output, has_message(output, "status_view.bound_note")) == (True, True)
     assert json.loads(hasys("status", "-o", "json").stdout)["groups"][0]["failoverBound"] == "606.201s"
 
@@ -264,8 +260,8 @@ def test_policy_safe_names_the_way_to_a_failover(
     cluster.view.cluster.policy = policy
     for node in cluster.view.nodes:
         node.state = "Ready"
-    assert not has_message(hasys("status").stdout, "status_view.safe_policy_note")
+    assert not has_message(hasys("status").stdout, "overview.policy_safe")
     group = cluster.view.groups[0]
     group.redundant = False
     set_prose(group, alone=msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1"))
-    assert has_message(hasys("status").stdout, "status_view.safe_policy_note") == is_advised
+    assert has_message(hasys("status").stdout, "overview.policy_safe") == is_advised

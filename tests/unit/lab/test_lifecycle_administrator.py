@@ -26,6 +26,9 @@ WRITES = {1: 10.0, 2: 20.0, 3: 30.0}
     ("output", "expected"),
     [
         (english("headline.repair", names="n2, w"), [PowerOn(("n2", "w"))]),
+        (english("headline.reconnect", names="n2"), [PowerOn(("n2",))]),
+        (english("headline.start", node="n1", names="db", seconds=3), []),
+        (english("overview.policy_safe"), []),
         (english("headline.recover_on", node="n2"), [Command(("recover",), "n2")]),
         (english("headline.recover_group", group="db"), [Command(("recover", "db"))]),
         (

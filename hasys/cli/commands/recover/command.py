@@ -222,7 +222,12 @@ def _print_plan(plan: Plan) -> None:
     for line in _describe_findings(plan):
         echo(line)
     if plan.steps:
-        echo(concat("\n", msg("recover.steps_heading", "The safest way to recover:")))
+        heading = (
+            msg("recover.optional_heading", "To make the cluster accept changes again:")
+            if plan.is_optional
+            else msg("recover.steps_heading", "The safest way to recover:")
+        )
+        echo(concat("\n", heading))
         for number, step in enumerate((*plan.steps, *plan.expected), 1):
             echo(concat(f"  {number}. ", describe_step(step)))
         _print_risks(plan.risks)

@@ -1,0 +1,82 @@
+"""Read from a status whether a group serves, will start by itself, or needs an operator."""
+
+from __future__ import annotations
+
+from hasys.api.schema.adoption_view import is_with_other_manager
+from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.reasons import group_reason
+from hasys.model.message_codes import Code, ReasonKind
+from hasys.model.placement_records import NodeState, Phase
+from hasys.v1 import api_pb2 as api
+
+_NOT_RECOVERABLE = (
+    ReasonKind.LAST_NODE_MODE_ENDING,
+    ReasonKind.NOT_RELEASED,
+    ReasonKind.HOLDER_DISK_FAILED,
+    ReasonKind.AWAITS_AGENT,
+    ReasonKind.PEER_ALIVE,
+)
+"""These end by themselves, or need a repair that the group's reason names."""
+
+
+def show_held_groups_as_serving(status: api.StatusResponse) -> None:
+    """Correct the status of a store of 0.4.0 without a leader, which calls even the groups that it serves Blocked."""
+    for group in status.groups:
+        if group.held_by and group.phase == Phase.BLOCKED:
+            group.phase, group.active = (Phase.DEGRADED if group.forced else Phase.RUNNING).value, group.held_by
+            if not group.forced:
+                set_prose(group, reason="")
+
+
+def is_serving(group: api.GroupView) -> bool:
+    return group.phase in (Phase.RUNNING, Phase.DEGRADED) and not has_blocked_writes(group)
+
+
+def has_blocked_writes(group: api.GroupView) -> bool:
+    """Return whether the group runs, but its writes wait for an operator."""
+    return group.typed_reason.kind == ReasonKind.WRITES_BLOCKED
+
+
+def is_down(group: api.GroupView) -> bool:
+    """Return whether a group that should serve does not, and no start or move is under way."""
+    is_stuck = group.phase in (Phase.BLOCKED, Phase.FAILED) or has_blocked_writes(group)
+    return is_stuck and not (group.stopped or is_with_other_manager(group))
+
+
+def is_start_pending(group: api.GroupView) -> bool:
+    """Return whether a node without a leader will start the group by itself in a few seconds."""
+    return group.typed_reason.kind == ReasonKind.START_PENDING
+
+
+def is_failing_over(group: api.GroupView) -> bool:
+    """Return whether the group is on its way from a failed node to another."""
+    is_first_start = group.HasField("failover") and not group.failover.HasField("took")
+    return group.phase == Phase.FAILING_OVER or (group.phase == Phase.STARTING and is_first_start)
+
+
+def list_lost_nodes(status: api.StatusResponse) -> list[api.NodeView]:
+    """Return the members that give no sign of life."""
+    lost = (node for node in status.nodes if node.state == NodeState.LOST)
+    return [node for node in lost if node.message_code != Code.CERTIFICATE_REFUSED]
+
+
+def needs_recovery(group: api.GroupView, status: api.StatusResponse) -> bool:
+    """Return whether the group stays down without ``hasys recover``, and that command has a step for it."""
+    if not is_down(group) or group_reason(group).kind in _NOT_RECOVERABLE:
+        return False
+    if status.cluster.quorum or group.phase == Phase.FAILED:
+        return True
+    # A member that refuses this one may be serving. So may the peers of a node whose own link is down.
+    is_excluded = any(
+        node.message_code == Code.CERTIFICATE_REFUSED
+        or (node.message_code == Code.CUT_OFF and set(node.network_faults.values()) == {"LINK"})
+        for node in status.nodes
+    )
+    return bool(list_lost_nodes(status)) and not is_excluded and not any(map(is_start_pending, status.groups))
+
+
+def is_lone_survivor(status: api.StatusResponse) -> bool:
+    """Return whether one of two nodes does without its peer as designed, so that the missing majority is no news."""
+    cluster = status.cluster
+    is_pair = bool(cluster.policy or cluster.absent_voter)
+    return is_pair and not cluster.quorum and bool(list_lost_nodes(status)) and not any(map(is_down, status.groups))
