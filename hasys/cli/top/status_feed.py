@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.kinds import MEMBER_KINDS
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.current_status import complete_status
@@ -48,7 +49,7 @@ class SnapshotFeed:
 
     async def _list_observed_events(self) -> None:
         response = await self._cluster.list("Event", limit=MAX_EVENTS, observed=True)
-        events = tuple(obj.event for obj in response.objects if not obj.event.internal)
+        events = tuple(obj.event for obj in response.objects if not is_internal(obj.event))
         self.snapshot = replace(self.snapshot, observed_events=events)
         self._on_change()
 
