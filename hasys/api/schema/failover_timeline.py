@@ -129,12 +129,28 @@ def build_timelines(events: Iterable[pb.Event]) -> list[Timeline]:
     for event in events:
         groups.setdefault(_group_name(event), []).append(event)
     result = [
-        build_timeline(begin, group_events)
-        for group_events in groups.values()
-        for begin in group_events
-        if begin.reason in START_REASONS and begin.regarding.kind == "Group"
+        build_timeline(begin, group_events) for group_events in groups.values() for begin in list_starts(group_events)
     ]
     return sorted(result, key=lambda entry: entry.start_ns)
+
+
+def list_starts(events: Iterable[pb.Event]) -> list[pb.Event]:
+    """Return the events of one group that begin a timeline."""
+    starts = [event for event in events if event.reason in START_REASONS and event.regarding.kind == "Group"]
+    return [begin for begin in starts if not continues_takeover(begin, starts)]
+
+
+def is_takeover(event: pb.Event) -> bool:
+    """Return whether the event begins an assignment that one of two nodes has decided by itself."""
+    return event.reason in ("FailoverStarted", "RestartOnNode") and event.actor.startswith("agent/")
+
+
+def continues_takeover(event: pb.Event, starts: Iterable[pb.Event]) -> bool:
+    """Return whether the event only confirms a takeover among the group's ``starts``, so that nothing has moved."""
+    if event.reason != "OathAdopted":
+        return False
+    last = max((start for start in starts if start.epoch < event.epoch), key=lambda start: start.epoch, default=None)
+    return last is not None and is_takeover(last) and last.node == event.node
 
 
 def _group_name(event: pb.Event) -> str:
@@ -145,11 +161,15 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
     """Return the timeline that starts with the event ``begin``. ``events`` are the group's events around that time."""
     decided, cause = _time_ns(begin), restore_codes(begin.cause, begin.codes)
     old_node, _ = _previous_active_and_epoch(begin, events)
+    if is_takeover(begin) and old_node not in ("", begin.node):  # The guard speaks only of "the other node".
+        cause = msg("failover_timeline.node_failed", "{node} failed: {cause}", node=old_node, cause=cause)
     related = related_events(begin, events)
     detected = decided - nanoseconds(begin.duration)
     start_ns = min(detected, *(_time_ns(event) - _step_duration_ns(event) for event in related), decided)
     offset, leader = (decided - start_ns) / 1e9, begin.clock or begin.actor
-    marks = [_to_mark(event, start_ns) for event in related]
+    # An adopted group already runs, so its lease was no step, and the previous node had nothing to release.
+    steps = (event for event in related if (begin.reason, event.reason) != ("OathAdopted", "GroupGranted"))
+    marks = [_to_mark(event, start_ns) for event in steps]
     if detected < decided:
         marks.insert(
             0,

@@ -14,7 +14,7 @@ from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_non_transition_events
 from hasys.manager.history.outage_correction import correct_periods_from_events, event_time
-from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
+from hasys.manager.outages.tracker import NO_MAJORITY, GroupState, GroupStatePeriod
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
@@ -47,6 +47,8 @@ class ServingInterval:
     cause: str = ""
     planned: bool = False
     """Whether a user requested the interruption."""
+    reported: str = ""
+    """The reason of the event that began the interruption, if the node has recorded that event itself."""
 
     @property
     def duration(self) -> int:
@@ -133,14 +135,15 @@ def _fill_gaps(intervals: Sequence[ServingInterval], span: TimeSpan) -> list[Ser
 def _overlay_observed_period(intervals: Sequence[ServingInterval], period: GroupStatePeriod) -> list[ServingInterval]:
     """Correct a group's uptime and downtime from the events with a period that the manager itself observed.
 
-    Downtime that the events explain keeps its cause.
+    Downtime that the events explain keeps its cause. A status does not show the restart of a resource.
     """
     serving = {GroupState.UP: True, GroupState.DOWN: False, GroupState.UNKNOWN: None}[period.state]
     result: list[ServingInterval] = []
     for interval in intervals:
         begin, end = max(interval.begin, period.begin), min(interval.end, period.end)
         parts = [interval]
-        if begin < end and (serving or interval.serving is not False):
+        is_restart = interval.reported == INTERRUPTED and interval.begin >= period.begin
+        if begin < end and ((serving and not is_restart) or interval.serving is not False):
             parts = [
                 replace(interval, end=begin),
                 ServingInterval(begin, end, serving, period.cause),
@@ -151,7 +154,8 @@ def _overlay_observed_period(intervals: Sequence[ServingInterval], period: Group
                 continue
             touches = period.begin <= part.begin <= period.end
             if touches and result and _is_unplanned_downtime(result[-1]) and _is_unplanned_downtime(part):
-                result[-1] = replace(result[-1], end=part.end)
+                is_explained = part.reported and result[-1].cause == NO_MAJORITY
+                result[-1] = replace(part if is_explained else result[-1], begin=result[-1].begin, end=part.end)
             else:
                 result.append(part)
     return result
@@ -193,14 +197,14 @@ def _intervals_from_events(
     )
     result: list[ServingInterval] = []
 
-    def switch(time: int, serving: bool | None, cause: str = "", *, planned: bool = False) -> None:
+    def switch(time: int, serving: bool | None, cause: str = "", *, planned: bool = False, reported: str = "") -> None:
         nonlocal current
         time = max(time, current.begin)
         result.append(replace(current, end=time))
-        current = ServingInterval(time, segment.end, serving, cause, planned)
+        current = ServingInterval(time, segment.end, serving, cause, planned, reported)
 
     for event in transitions:
-        time = event_time(event)
+        time, reported = event_time(event), event.reason if event.id else ""
         if event.reason in UP_REASONS or event.reason == "OathAdopted":
             if not current.serving:
                 switch(time, serving=True)
@@ -213,14 +217,17 @@ def _intervals_from_events(
                 switch(
                     timeline.start_ns // 1000 + round(downtime[0] * 1e6),
                     serving=False,
-                    cause=get_prose(event, "cause"),
+                    cause=timeline.cause,
                     planned=is_planned,
+                    reported=reported,
                 )
         elif current.serving or (current.planned and event.reason in FAILURE_REASONS):
             began = _failure_start(events, time) if event.reason in FAILURE_REASONS and current.serving else time
             if event.reason == INTERRUPTED:  # A commit wait is recorded only after it has lasted for a while.
                 began -= event.duration.ToMicroseconds()
-            switch(began, serving=False, cause=get_prose(event, "cause"), planned=_is_user_action(event))
+            switch(
+                began, serving=False, cause=get_prose(event, "cause"), planned=_is_user_action(event), reported=reported
+            )
     return [*result, current]
 
 

@@ -13,6 +13,8 @@ from hasys.api.schema.failover_timeline import (
     Timeline,
     TimelineMark,
     build_timeline,
+    continues_takeover,
+    list_starts,
     related_events,
 )
 from hasys.api.schema.prose_fields import get_prose
@@ -34,7 +36,7 @@ from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS, group
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.notifications.manager_event_reasons import GROUP_DOWN, GROUP_UNKNOWN
 from hasys.manager.outages.outage_store import OutageLog
-from hasys.manager.outages.tracker import GroupStatePeriod
+from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
@@ -93,6 +95,8 @@ class GroupHistory:
 
     async def _load_move_or_outage(self, start: StoredEvent, periods: Sequence[GroupStatePeriod]) -> MoveRecord | None:
         """Return the record that begins with this event, or None if another record shows the event's outage."""
+        if await self._continues_takeover(start):
+            return None
         move = await self._load_move(start) if is_move_start(start.event) else None
         cluster, group = start.cluster, event_group(start.event)
         if start.event.reason in FAILURE_REASONS:
@@ -100,7 +104,7 @@ class GroupHistory:
             return None if is_observed else await self._load_blockage(start)
         if start.event.reason == GROUP_DOWN and start.event.epoch:  # an unobserved restart, whose downtime is unknown
             return MoveRecord(start.id, cluster, _outage_timeline(start.event, ()))
-        episodes = [TimeSpan(items[0].begin, items[-1].end) for items in group_contiguous_periods(periods)]
+        episodes = _list_episodes(periods)
         if move is not None and (outage := outage_range(move.timeline)) is not None and outage[1] is not None:
             begin, end = (move.timeline.start_ns // 1000 + round(offset * 1e6) for offset in (outage[0], outage[1]))
             if any(start.id < item.begin < end for item in episodes):  # without a majority, its end was recorded late
@@ -116,7 +120,7 @@ class GroupHistory:
         # The failure may precede the loss of the majority by a few seconds.
         measured = TimeSpan(episode.begin - MAX_REPORT_LAG_MICROS, episode.end)
         intervals = await self.interruptions(cluster, group, measured, None, 0)
-        if not (intervals := [item for item in intervals if item.end > episode.begin]):
+        if not (intervals := [item for item in intervals if item.end > episode.begin and item.reported != INTERRUPTED]):
             return move
         downtime = sum(item.duration for item in intervals)
         if move is not None:
@@ -125,6 +129,13 @@ class GroupHistory:
             return None
         is_ongoing = episode == episodes[-1] and self._outages is not None and self._outages.is_down(cluster, group)
         return MoveRecord(start.id, cluster, _outage_timeline(start.event, intervals), downtime, is_ongoing)
+
+    async def _continues_takeover(self, stored: StoredEvent) -> bool:
+        if stored.event.reason != "OathAdopted":
+            return False
+        search = SearchQuery((group_terms(stored.cluster, event_group(stored.event)), reason_terms(START_REASONS)))
+        earlier = await self._events.find(search, TimeSpan(0, stored.id), 1)
+        return continues_takeover(stored.event, (item.event for item in earlier))
 
     async def _load_blockage(self, start: StoredEvent) -> MoveRecord | None:
         """Return the outage of a serving group that has failed or lost its node, and could not move at once."""
@@ -158,7 +169,9 @@ class GroupHistory:
         moves = [
             item.id
             for item in await self._events.lifecycle_events(cluster, span, group, _MAX_EVENTS)
-            if is_move_start(item.event) and (item.id <= ended or item.event.reason == "OathAdopted")
+            if is_move_start(item.event)
+            and (item.id <= ended or item.event.reason == "OathAdopted")
+            and not await self._continues_takeover(item)
         ]
         if moves:
             return moves[-1]
@@ -254,6 +267,16 @@ class GroupHistory:
         return compute_node_downtime([stored.event for stored in (*before, *within)], span)
 
 
+def _list_episodes(periods: Sequence[GroupStatePeriod]) -> list[TimeSpan]:
+    """Return the span of each outage, including the time for which the group then served without a majority."""
+    episodes: list[TimeSpan] = []
+    for contiguous in group_contiguous_periods(periods):
+        for previous, period in zip((None, *contiguous), contiguous, strict=False):
+            is_new = previous is None or previous.state is GroupState.UP
+            episodes.append(TimeSpan(period.begin if is_new else episodes.pop().begin, period.end))
+    return episodes
+
+
 def _outage_timeline(alert: pb.Event, intervals: Sequence[ServingInterval]) -> Timeline:
     """Return the timeline of an outage that no move has ended."""
     origin = intervals[0].begin if intervals else alert.time.ToMicroseconds()
@@ -303,7 +326,7 @@ def map_events_to_moves(results: Sequence[StoredEvent]) -> dict[int, str]:
     for (cluster, group), group_events in groups.items():
         events = [stored.event for stored in group_events]
         ids = {id(stored.event): stored.id for stored in group_events}
-        for start in filter(is_move_start, events):
+        for start in list_starts(events):
             name = f"{cluster}/{group}/{start.epoch}"
             move_names.update((ids[id(event)], name) for event in (start, *related_events(start, events)))
     return move_names
