@@ -7,7 +7,7 @@ import logging
 import re
 import shutil
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -24,7 +24,7 @@ from hasys.api.schema.user_roles import MANAGER_GROUP_PREFIX, Permissions, manag
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_certificate import CertificateRenewer
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.outages.no_quorum_polling import merge_responses, probe_servers
+from hasys.manager.outages.no_quorum_polling import UncommittedEventPoller, merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
@@ -132,7 +132,8 @@ class WatchedCluster:
             tasks.create_task(self._run_with_retry(self._follow_status))
             tasks.create_task(self._run_with_retry(self._follow_objects))
             tasks.create_task(self._refresh_server_addresses())
-            tasks.create_task(probe_servers(self.client, self._needs_probe, self._on_status))
+            poller = UncommittedEventPoller(self.outages, lambda: self.state.event_cursor, self._on_listed_events)
+            tasks.create_task(probe_servers(self.client, self._needs_probe, self._on_status, poller))
             tasks.create_task(self._track_outages())
             if self.manager_name:
                 tasks.create_task(self._renewer.run())
@@ -210,9 +211,16 @@ class WatchedCluster:
             events = self.state.apply_object_changes(response.changes, response.resource_version)
             if any(change.type == api.WatchResponse.SYNCED for change in response.changes):
                 self._objects_loaded.set()
-            self._on_change()
-            for listener in self._on_events if events else ():
-                await listener(self, events)
+            await self._announce(events)
+
+    async def _on_listed_events(self, listed: Iterable[objects.Object]) -> None:
+        changes = (api.Change(type=api.WatchResponse.ADDED, object=obj) for obj in listed)
+        await self._announce(self.state.apply_object_changes(changes))
+
+    async def _announce(self, events: list[objects.Event]) -> None:
+        self._on_change()
+        for listener in self._on_events if events else ():
+            await listener(self, events)
 
     async def _load_objects_without_quorum(self, kinds: Sequence[str]) -> None:
         """Read the objects that one member has stored locally.
@@ -270,7 +278,8 @@ class ClusterRegistry:
 
         Each listener receives every new event once per run of the manager, including the events from the time when the
         manager was down. If a listener raises a hasys error, the watch restarts and all listeners receive the cluster's
-        events again.
+        events again. An event that a node reports without a leader arrives twice with the same ID: without a name, and
+        later with one.
         """
 
     def __iter__(self) -> Iterator[WatchedCluster]:

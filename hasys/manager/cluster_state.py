@@ -23,6 +23,7 @@ from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_use
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.api.schema.visibility import Visibility
 from hasys.manager.last_failovers import LastFailovers
+from hasys.manager.seen_events import SeenEvents
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
@@ -104,6 +105,7 @@ class ClusterState:
         self.supports_users = True
         """False if the cluster's version has no per-user permissions. Every user may then view everything."""
         self._last_event = (0, 0)
+        self._seen_events = SeenEvents()
         self._deleted_groups: set[str] = set()
         self._last_failovers = LastFailovers()
         self._changed_at: Mapping[str, int] = {}
@@ -113,6 +115,12 @@ class ClusterState:
     @property
     def name(self) -> str:
         return self._view[1].name
+
+    @property
+    def event_cursor(self) -> str:
+        """The position of the last committed event, or "" if there is none."""
+        version, number = self._last_event
+        return f"e{number}@{version}" if number else ""
 
     def nodes(self) -> list[api.NodeView]:
         """Return the current view of each node."""
@@ -186,7 +194,10 @@ class ClusterState:
             del self.acknowledgements[removed]
 
     def apply_object_changes(self, changes: Iterable[api.Change], version: int = 0) -> list[objects.Event]:
-        """Apply changes from the object watch of a server at ``version``, and return the events among them."""
+        """Apply changes from the object watch of a server at ``version``, and return the events among them.
+
+        An uncommitted event is returned only once. It is returned again, with its name, when it is committed.
+        """
         self._last_event = rewind_event_position(self._last_event, version)
         events, groups = [], set()
         for change in changes:
@@ -197,12 +208,12 @@ class ClusterState:
                 hide_command(change.object.event)  # An older cluster sends it, and alerts would pass it on.
                 if change.object.event.reason == "GroupDeleted":
                     self._deleted_groups.add(change.object.event.regarding.name)
-                events.append(change.object.event)
-                # a restarted watch repeats all events
-                if (position := event_position(change.object.event)) > self._last_event:
-                    self._last_event = position
-                    if not is_internal(change.object.event):
-                        self._events.append((self._increment_revision(), change.object.event))
+                is_new = self._note_event(change.object.event)
+                if is_new or change.object.event.metadata.name:
+                    events.append(change.object.event)
+                if is_new and not is_internal(change.object.event):
+                    self._events.append((self._increment_revision(), change.object.event))
+                if is_new:
                     self._last_failovers.observe(change.object.event)
                 continue
             if change.type == api.WatchResponse.DELETED:
@@ -216,6 +227,15 @@ class ClusterState:
         for name in groups & self._groups.keys():
             self._update_group(self._groups[name][1].view)
         return events
+
+    def _note_event(self, event: objects.Event) -> bool:
+        """Return whether the event is new. A restarted watch repeats all events, and a commit the uncommitted ones."""
+        if event.metadata.name:
+            if (position := event_position(event)) <= self._last_event:
+                return False
+            self._last_event = position
+        self._seen_events.identify(event)
+        return self._seen_events.add(event)
 
     @property
     def has_objects(self) -> bool:
@@ -245,6 +265,8 @@ class ClusterState:
             update.version = stored.group.status.resources_version
             if not view.nodes:
                 update.nodes.extend(node.name for node in stored.group.spec.nodes)
+        if view.held_by and view.held_by == view.failover.node:  # The stored assignment is that of the failed node.
+            set_prose(update, cause=get_prose(update.last_failover, "cause"))
         if (since := self._serving_changed_at(view, stored)) is not None:
             update.since.FromMicroseconds(since)
         replication: dict[str, str] = {}
@@ -274,15 +296,21 @@ class ClusterState:
         return not nodes or any(applies_to_node(spec, node) for node in nodes)
 
     def _has_stale_reports(self, node: api.NodeView) -> bool:
-        """Return whether the node's last reports may be outdated: it is lost, or no leader receives its reports."""
+        """Return whether the node's last reports may be outdated: it is lost, or nobody passes its reports on."""
         cluster = self._view[1]
-        return node.state == NodeState.LOST or (cluster.voters > 0 and not cluster.quorum)
+        is_observed = cluster.observed and (node.name == cluster.member or node.state == NodeState.READY)
+        return node.state == NodeState.LOST or (cluster.voters > 0 and not cluster.quorum and not is_observed)
 
     def _replica_state(self, name: str, reported: str, resource_view: api.ResourceView) -> str:
         """Return the state of a node's replica. The store keeps the last report, however old it is."""
         node = self._nodes[name][1] if name in self._nodes else api.NodeView()
         deposed = reported == "Primary" and name != resource_view.node and node.state == NodeState.NOT_READY
-        return "Unknown" if deposed or self._has_stale_reports(node) else reported
+        if deposed or self._has_stale_reports(node):
+            return "Unknown"
+        if not self._view[1].observed:
+            return reported
+        # The store has not heard of a takeover, but a replicated resource runs only on its primary.
+        return "Primary" if (name, "Running") == (resource_view.node, resource_view.state) else "Unknown"
 
     def _serving_changed_at(self, view: api.GroupView, stored: objects.Object | None) -> int | None:
         """Return when the group stopped serving, or began to serve without a majority. None means not applicable."""

@@ -4,11 +4,15 @@ The ID of an event is its time in microseconds since 1970, so a search returns t
 
 The manager adds its own events about the outages in which a cluster records none. Their names begin with ``m``, and
 their sequence numbers are negative, so they say nothing about the completeness of the cluster's events.
+
+An event that a node reports without a leader gets such a name too, which follows from its ID. When it is committed,
+only its sequence number is noted, so that the history keeps what users have seen.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -79,15 +83,20 @@ class EventStore:
         """
 
         def write(connection: sa.Connection) -> int:
-            events = sorted((event for event in received if _event_micros(event) >= since), key=_sequence_number)
+            committed = (event for event in received if event.metadata.name and _event_micros(event) >= since)
+            events = sorted(committed, key=_sequence_number)
             existing = _existing_events(connection, cluster, [_sequence_number(event) for event in events])
             new = [event for event in events if (_sequence_number(event), _recorded_micros(event)) not in existing]
-            if new:
+            repeated = _find_uncommitted(connection, cluster, new)
+            if new := _drop_repeated_after_gap(new, repeated, {number for number, _ in existing}):
                 latest: dict[int, int] = {}
                 for number, recorded in existing:
                     latest[number] = max(recorded, latest.get(number, 0))
-                _insert_events(connection, cluster, new, latest)
-            return len(new)
+                _insert_events(connection, cluster, new, latest, repeated)
+            uncommitted = [event for event in received if not event.metadata.name and _time_micros(event) >= since]
+            return sum(event.id not in repeated for event in new) + _insert_uncommitted(
+                connection, cluster, uncommitted
+            )
 
         async with self._insert_lock:
             try:
@@ -263,13 +272,57 @@ def _existing_events(connection: sa.Connection, cluster: str, numbers: Sequence[
     return existing
 
 
+def _uncommitted_name(event: pb.Event) -> str:
+    """Return the name for an uncommitted event. Its number is above those of the manager's own events."""
+    return f"m{10**17 + int.from_bytes(hashlib.blake2b(event.id.encode(), digest_size=7).digest())}"
+
+
+def _find_uncommitted(connection: sa.Connection, cluster: str, events: Iterable[pb.Event]) -> set[str]:
+    """Return the IDs of those events that were stored while they were uncommitted."""
+    ids = {_parse_sequence_number(_uncommitted_name(event)): event.id for event in events if event.id}
+    query = sa.select(EVENTS.c.number).where(EVENTS.c.cluster == cluster)
+    return {
+        ids[number]
+        for batch in batched(ids)
+        for number in connection.execute(query.where(EVENTS.c.number.in_(batch))).scalars()
+    }
+
+
+def _drop_repeated_after_gap(events: Iterable[pb.Event], repeated: Collection[str], known: set[int]) -> list[pb.Event]:
+    """Leave out the repeated events that follow a gap, so that the next event that gets a row marks it."""
+    kept = []
+    for event in events:
+        if event.id not in repeated or _sequence_number(event) - 1 in known:
+            known.add(_sequence_number(event))
+            kept.append(event)
+    return kept
+
+
+def _insert_uncommitted(connection: sa.Connection, cluster: str, events: Sequence[pb.Event]) -> int:
+    """Insert the uncommitted events that are new, and return their number."""
+    if not events:
+        return 0
+    stored, selection = _find_uncommitted(connection, cluster, events), event_selection.read_selection(connection)
+    new = {}
+    for event in events:
+        if event.id not in stored and not event_selection.is_excluded(selection, cluster, event):
+            new[event.id] = pb.Event(metadata=pb.Metadata(name=_uncommitted_name(event), created=event.time))
+            new[event.id].MergeFrom(event)
+    _insert_events(connection, cluster, list(new.values()), {})
+    return len(new)
+
+
 def _insert_events(
-    connection: sa.Connection, cluster: str, new: Sequence[pb.Event], recorded: Mapping[int, int]
+    connection: sa.Connection,
+    cluster: str,
+    new: Sequence[pb.Event],
+    recorded: Mapping[int, int],
+    repeated: Collection[str] = (),
 ) -> None:
     """Insert events and their search terms, and mark each event whose predecessor is missing.
 
     ``recorded`` maps the nearby sequence numbers to the time at which the cluster last recorded an event with that
-    number.
+    number. ``repeated`` holds the IDs of the events that already have a row.
     """
     ids = _allocate_ids(connection, new)
     numbers = {_sequence_number(event) for event in new}
@@ -278,7 +331,8 @@ def _insert_events(
     for event, event_id in zip(new, ids, strict=True):
         number = _sequence_number(event)
         follows = number - 1 in numbers or (number - 1 in recorded and recorded.get(number, -1) < recorded[number - 1])
-        if follows and event_selection.is_excluded(selection, cluster, event):  # the event after a gap must mark it
+        is_excluded = follows and event_selection.is_excluded(selection, cluster, event)  # a gap must be marked
+        if is_excluded or event.id in repeated:
             event_selection.record_omitted(connection, cluster, number, _recorded_micros(event))
             continue
         gap = None if follows or number < 0 else _history_complete_until(connection, cluster, event_id)
@@ -352,6 +406,10 @@ def _parse_sequence_number(name: str) -> int:
 
 def _recorded_micros(event: pb.Event) -> int:
     return int(event.metadata.created.ToMicroseconds())
+
+
+def _time_micros(event: pb.Event) -> int:
+    return int(event.time.ToMicroseconds())
 
 
 def _event_micros(event: pb.Event) -> int:

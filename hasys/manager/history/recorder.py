@@ -118,7 +118,7 @@ class EventRecorder:
             try:
                 await self._store(cluster, batch)
                 del self._backlog[cluster.id]  # new events are stored again from here on; the list covers the rest
-                response = await cluster.client.list("Event")
+                response = await cluster.client.list("Event", observed=cluster.outages.has_survivor)
                 await self._store(cluster, [obj.event for obj in response.objects])
                 log.info("the event history of %s has caught up", cluster.name)
             except HasysError as error:

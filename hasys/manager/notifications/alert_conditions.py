@@ -15,10 +15,13 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.incidents import problem_reason
+from hasys.manager.notifications.server_story import describe_failover
 from hasys.manager.outages.no_quorum_polling import describe_serving_without_quorum
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
+from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
 STABLE_SECONDS, MAX_DELAY_SECONDS = 4.0, 15.0
@@ -28,6 +31,8 @@ The return of a cluster and of its groups thus becomes one message.
 """
 GROUP_START_SECONDS = 30.0
 """The return of a cluster waits at most this long for its groups to start."""
+NODE_START_SECONDS = 120.0
+"""The return of a pair waits at most this long for the node that was lost to be ready."""
 DOWN_ALERT_SECONDS = 60.0
 """A group that has not served for this long is reported even if the cluster has raised no critical event."""
 FLAP_COUNT, FLAP_WINDOW_SECONDS, FLAP_STABLE_SECONDS = 5, 300.0, 60.0
@@ -37,8 +42,8 @@ _MAX_NAMES = 5
 CLUSTER_SUBJECT = ""
 """The subject of alerts about the cluster as a whole. Every other subject is a group name."""
 
-ProblemLookup = Callable[[str], Mapping[str, str]]
-"""Returns the open problems of a subject, as ``IncidentAggregator.troubles`` holds them."""
+ProblemLookup = Callable[[str, str], Mapping[str, str]]
+"""Returns the open problems of a group or a node, as ``IncidentAggregator.troubles`` holds them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +54,8 @@ class Condition:
     text: str
     cause: str = ""
     node: str = ""
+    severity: Severity | None = None
+    """Replaces the severity of the reason."""
 
 
 class ConditionMonitor:
@@ -70,8 +77,8 @@ class ConditionMonitor:
             return []
         changes, has_new_alert, is_recovering = {}, False, False
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
-            current = _open_alert_reason(problems_of(subject))
-            condition = _next_condition_for_subject(cluster, subject, current, problems_of(subject))
+            current = _open_alert_reason(problems := problems_of(subject, ""))
+            condition = _next_condition_for_subject(cluster, subject, current, problems)
             if condition is not None and condition.reason != current:
                 changes[subject] = condition
                 has_new_alert = has_new_alert or not current
@@ -83,12 +90,21 @@ class ConditionMonitor:
             not cluster.outages.is_quorum_lost and manager_event_reasons.GROUP_DOWN in reasons.values()
         )
         awaits_groups = is_recovering and CLUSTER_SUBJECT in changes and now - self._first_seen < GROUP_START_SECONDS
-        if not has_new_alert and (awaits_groups or not is_stable):
+        awaits_node = (
+            cluster.outages.is_pair
+            and reasons.get(CLUSTER_SUBJECT) in manager_event_reasons.RECOVERIES
+            and now - self._first_seen < NODE_START_SECONDS
+            and any(_is_lost(problems_of("", node.name)) for node in cluster.state.nodes())
+        )
+        if not has_new_alert and (awaits_groups or awaits_node or not is_stable):
+            return []
+        events = [_condition_event(cluster, subject, condition) for subject, condition in changes.items()]
+        if cluster.outages.awaits_takeover and all(event.type != Severity.CRITICAL for event in events):
             return []
         if has_new_alert:
             self._raised.append(now)
         self._pending = {}
-        return [_condition_event(cluster, subject, condition) for subject, condition in changes.items()]
+        return events
 
     def _debounce_changes(self, changes: dict[str, str], now: float) -> bool:
         """Track the pending changes, and return whether they have been stable for long enough to report."""
@@ -107,6 +123,10 @@ def describe_cluster_contact(cluster: WatchedCluster) -> str:
     """Describe the manager's current contact with the cluster."""
     if not cluster.outages.is_quorum_lost:
         return msg("alert.cluster_has_majority", "cluster {cluster} has a majority", cluster=cluster.name)
+    if cluster.outages.has_survivor:
+        if silent := _find_silent_members(cluster):
+            return msg("alert.node_down", "{node} is down", node=_format_names(silent))
+        return msg("alert.pair_split", "the nodes of cluster {cluster} cannot reach each other", cluster=cluster.name)
     if cluster.outages.reachability is Reachability.NO_MAJORITY:
         return msg("alert.cluster_no_majority", "cluster {cluster} has no majority", cluster=cluster.name)
     return msg("alert.cluster_unreachable", "cluster {cluster} is unreachable", cluster=cluster.name)
@@ -117,6 +137,8 @@ def describe_group(cluster: WatchedCluster, name: str) -> str:
     group, update = cluster.outages.groups.get(name), cluster.state.group(name)
     if cluster.outages.is_quorum_lost:
         if group is not None and group.state is GroupState.UP:
+            if cluster.outages.has_survivor and not group.forced:
+                return msg("alert.group_running", "{group} is running on {node}", group=name, node=group.holder)
             return describe_serving_without_quorum(name, group.holder, forced=group.forced)
         return (
             msg("alert.group_down", "{group} is down", group=name)
@@ -147,6 +169,10 @@ def _is_confirmed_down(cluster: WatchedCluster, group: TrackedGroup | None) -> b
     )
 
 
+def _is_lost(problems: Mapping[str, str]) -> bool:
+    return any(problem_reason(key) == "NodeLost" for key in problems)
+
+
 def _open_alert_reason(problems: Mapping[str, str]) -> str:
     return next((reason for key in problems if (reason := problem_reason(key)) in manager_event_reasons.SEVERITIES), "")
 
@@ -162,6 +188,10 @@ def _next_condition_for_subject(
         return _group_condition_with_quorum(cluster, subject, current, problems)
     if group is None or group.state is None or (group.stopped and group.state is not GroupState.UP):
         return None
+    if cluster.outages.is_taking_over(subject):
+        return None
+    if cluster.outages.has_survivor and not group.forced:
+        return _group_condition_on_survivor(cluster, subject, group)
     text = describe_group(cluster, subject)
     if cluster.outages.has_failed_over(subject):
         text = msg(
@@ -177,6 +207,18 @@ def _next_condition_for_subject(
         return Condition(manager_event_reasons.GROUP_UNKNOWN, text, UNREACHABLE)
     reason = manager_event_reasons.GROUP_DOWN if group.state is GroupState.DOWN else manager_event_reasons.GROUP_UNKNOWN
     return Condition(reason, text, NO_MAJORITY)
+
+
+def _group_condition_on_survivor(cluster: WatchedCluster, name: str, group: TrackedGroup) -> Condition:
+    update, text = cluster.state.group(name), describe_group(cluster, name)
+    view = api.GroupView() if update is None else update.view
+    if group.state is not GroupState.UP:
+        return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason") if view.active else "")
+    is_first_start = sum(period.state is GroupState.UP for period in group.periods) == 1
+    if is_first_start and view.failover.node == group.holder and view.failover.HasField("took"):
+        text = describe_failover(name, group.holder, view.failover.took.ToNanoseconds() / 1e9)
+    text = msg("alert.no_standby", "{state}. It has no Standby", state=text)
+    return Condition(manager_event_reasons.GROUP_WITHOUT_MAJORITY, text, node=group.holder)
 
 
 def _group_condition_with_quorum(
@@ -222,7 +264,9 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
         if current == manager_event_reasons.MAJORITY_LOST:
             return Condition(
                 manager_event_reasons.MAJORITY_RESTORED,
-                msg("alert.majority_restored", "cluster {cluster} has a majority again", cluster=cluster.name),
+                msg("alert.pair_restored", "both nodes of cluster {cluster} are up again", cluster=cluster.name)
+                if outages.is_pair and len(cluster.state.nodes()) == 2
+                else msg("alert.majority_restored", "cluster {cluster} has a majority again", cluster=cluster.name),
                 still_down,
             )
         reachable = Condition(
@@ -237,6 +281,9 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
             describe_cluster_contact(cluster),
             cluster.error or msg("alert.no_server_responds", "no server responds"),
         )
+    if outages.has_survivor:  # A group that is down has a critical alert of its own.
+        text = describe_cluster_contact(cluster)
+        return Condition(manager_event_reasons.MAJORITY_LOST, text, severity=Severity.WARNING)
     moved = list(filter(outages.has_failed_over, outages.groups))
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP and name not in moved]
     lost = _find_silent_members(cluster)
@@ -258,7 +305,8 @@ def _format_names(names: list[str]) -> str:
 def _condition_event(cluster: WatchedCluster, subject: str, condition: Condition) -> objects.Event:
     regarding = objects.Key(kind="Group", name=subject) if subject else objects.Key(kind="Cluster", name=cluster.id)
     message = concat(condition.text, ": ", condition.cause) if condition.cause else condition.text
+    severity = condition.severity or manager_event_reasons.SEVERITIES[condition.reason]
     return objects.Event(
-        type=str(manager_event_reasons.SEVERITIES[condition.reason]), reason=condition.reason, regarding=regarding,
+        type=str(severity), reason=condition.reason, regarding=regarding,
         node=condition.node, cause=condition.cause, message=message, codes=encode_codes(message, condition.cause),
     )  # fmt: skip

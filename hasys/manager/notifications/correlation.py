@@ -139,19 +139,26 @@ class ClusterIncidents:
         reason, node = event.reason, self._nodes.get(event.node)
         is_ending = self._is_in_outage() and not self._cluster.outages.is_quorum_lost
         recovery = self._whole.work.get(Work.RECOVERY)
-        if reason in (*_NODE_FAULTS, *_PATH_FAULTS, *REDUNDANCY_PROBLEMS):
+        if reason in REDUNDANCY_PROBLEMS:
+            return self._is_in_outage()
+        if reason in (*_NODE_FAULTS, *_PATH_FAULTS):
             return is_ending
         if reason == "FailoverStarted":  # the manager may merely have been cut off, unless it saw the group down
             return item.has_alerted(observed.GROUP_DOWN) and is_ending
         if reason in ("RestartOnNode", *_START_PROBLEMS):
             is_starting = item.has_alerted(observed.GROUP_DOWN, observed.GROUP_UNKNOWN) and is_ending
             return is_starting and self._age(event) < GROUP_START_SECONDS
-        if reason == "OathSworn":  # a later override belongs to a new outage
-            return is_ending or (recovery is not None and self._now - self._age(event) < recovery - SETTLE_SECONDS)
+        if (
+            reason == "OathSworn"
+        ):  # the alert about the group names the override, but a later one belongs to a new outage
+            is_past = recovery is not None and self._now - self._age(event) < recovery - SETTLE_SECONDS
+            return self._is_in_outage() or is_past
         if reason in ("OathEnded", "OathAdopted"):
             return True  # these end a problem
         was_alerted = node is not None and node.has_alerted("NodeLost")
         if reason in _LOSS_REPORTS:
+            if self._is_in_outage() and Severity.CRITICAL in self._whole.alerted.values():
+                return True  # A node reports these before the majority is back.
             return is_ending or recovery is not None or was_alerted or (node is not None and Work.RECOVERY in node.work)
         return reason in _FENCING_STEPS and was_alerted
 
@@ -229,6 +236,9 @@ class ClusterIncidents:
 
         These contacts need no second alert, unless the problem remains when the node is back.
         """
+        whole, reasons = self._whole, {event.reason for event in item.warnings()}
+        if reasons == {"NodeLost"} and self._cluster.outages.has_survivor:  # A long detection time delays the event.
+            return set(whole.recipients) if whole.has_alerted(observed.MAJORITY_LOST) else set()
         nodes = self._faulty_nodes_of(item)
         consequences = [event for event in item.warnings() if event.reason in REDUNDANCY_PROBLEMS]
         if not nodes or not consequences:

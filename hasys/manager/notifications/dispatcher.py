@@ -6,7 +6,6 @@ import asyncio
 import hashlib
 import logging
 import time
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -36,7 +35,6 @@ from hasys.manager.notifications.rules import is_silence_expired, select_contact
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.stale_incident_detection import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
-from hasys.manager.notifications.unrecorded_events import UnrecordedEvents
 from hasys.manager.outages.tracker import Reachability
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import concat, msg
@@ -100,7 +98,6 @@ class Dispatcher:
         self._send = send
         self._tasks: set[asyncio.Task[None]] = set()
         self._monitors: dict[str, ConditionMonitor] = {}
-        self._unrecorded: dict[str, UnrecordedEvents] = defaultdict(UnrecordedEvents)
         self._members: dict[str, set[str]] = {}
         store.on_event = self._forward_event
         self._next_heartbeat: dict[str, float] = {}
@@ -118,7 +115,6 @@ class Dispatcher:
         Errors are only logged, because they must not count as errors of the cluster.
         """
         try:
-            events = [event for event in events if not self._unrecorded[cluster.id].was_taken(event)]
             self.store.add_events(cluster.id, cluster.name, events, self.clock(), cluster.clock_skew)
         except Exception:
             log.exception("notifications: cannot process the events of %s", cluster.name)
@@ -137,7 +133,7 @@ class Dispatcher:
         now = self.clock()
         self._update_cluster_alerts(now)
         for cluster in self._clusters:
-            if not cluster.outages.is_quorum_in_doubt:  # the next seconds show if the events belong to an outage
+            if not self._awaits_outcome(cluster):
                 self._enqueue_due_incidents(cluster, now)
         self._enqueue_daily_reports(now)
         self._delete_expired_silences(now)
@@ -197,6 +193,17 @@ class Dispatcher:
         reset_backoff(entry for entry in self.store.outbox.entries.values() if entry.contact == contact_id)
 
     # ------------------------------------------------------------ queueing
+    def _awaits_outcome(self, cluster: WatchedCluster) -> bool:
+        """Return whether the next seconds show if the events belong to an outage, or how a takeover ends."""
+        return cluster.outages.is_quorum_in_doubt or (
+            cluster.outages.awaits_takeover
+            and not any(
+                event.type == Severity.CRITICAL
+                for aggregator in self.store.aggregators_of(cluster.id)
+                for event in aggregator.warnings()
+            )
+        )
+
     def _enqueue_due_incidents(self, cluster: WatchedCluster, now: float) -> None:
         """Queue each due incident of a cluster for its recipients, and delete the aggregators that are idle."""
         store = self.store
@@ -262,7 +269,6 @@ class Dispatcher:
         for removed in store.cursors.keys() - clusters.keys():
             store.delete_cluster(removed)
             self._monitors.pop(removed, None)
-            self._unrecorded.pop(removed, None)
             self._members.pop(removed, None)
         for cluster in clusters.values():
             store.ensure_cursor(cluster.id, now)
@@ -276,10 +282,6 @@ class Dispatcher:
                 store.save_cursor(cluster.id)
                 if self.history is not None:
                     self.history.on_observation(cluster.id, event)
-            statuses = cluster.outages.recent_responses().values() if cluster.outages.is_quorum_lost else ()
-            for event in self._unrecorded[cluster.id].take_new(statuses, now + cluster.clock_skew):
-                age = now + cluster.clock_skew - event.time.seconds
-                store.add_event_to_incident(cluster.id, cluster.name, event, age, now)
 
     def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
         """Select the entries that this process sends now, and discard those that another process has sent.
@@ -374,7 +376,11 @@ class Dispatcher:
             for name, view in groups
             if (problem := _describe_problem(view))
         ]
-        unreachable = [cluster.name for cluster in self._clusters if cluster.error or cluster.outages.is_quorum_lost]
+        unreachable = [
+            cluster.name
+            for cluster in self._clusters
+            if cluster.error or (cluster.outages.is_quorum_lost and not cluster.outages.has_survivor)
+        ]
         return MessageFormatter(contact).daily_report(message_id, now, len(groups), unhealthy, unreachable)
 
     def _start_heartbeats(self) -> None:

@@ -25,7 +25,7 @@ SEVERITIES: Mapping[str, Severity] = {
     MANAGER_UNREACHABLE: Severity.WARNING,
     **dict.fromkeys(RECOVERIES, Severity.NORMAL),
 }
-"""The severity of each reason."""
+"""The severity of each reason. For a pair with a survivor, ``MAJORITY_LOST`` is only a warning."""
 
 RESOLVES: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys((*CLUSTER_ALERTS, MAJORITY_RESTORED, CLUSTER_REACHABLE), CLUSTER_ALERTS),

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from urllib.parse import quote
 
 from hasys.api.schema.prose_fields import get_prose
@@ -21,6 +22,7 @@ from hasys.manager.notifications.incidents import (
     worst_event_severity,
 )
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
+from hasys.manager.notifications.server_story import ServerStory, tell_server_story
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -74,17 +76,25 @@ class MessageFormatter:
         ordered = sorted(incidents, key=_chronological_key)
         worst = max(ordered, key=_importance_sort_key)
         subject = self.headline(worst)
-        if len(ordered) > 1:
+        text = []
+        by_importance = sorted(ordered, key=_importance_sort_key, reverse=True)
+        story = tell_server_story(by_importance, partial(self._format_minute, now)) if len(ordered) > 1 else None
+        if story is not None:
+            subject = self._story_subject(story)
+            text += [truncate(" ".join(self._story_sentences(story)), MAX_LINE_LENGTH), ""]
+        elif len(ordered) > 1:
             first, count = _shorten(subject, MAX_SUBJECT_LENGTH - 16), len(ordered) - 1
             subject = self._translate(
                 msg("notification.subject_with_more", "{subject}, and {count} more", subject=first, count=count)
             )
-        text = []
         if any(incident.late for incident in ordered):
             delayed = msg("notification.delayed", "This notification is delayed: the events happened earlier.")
             text += [self._translate(delayed), ""]
+        has_lost_node = story is not None and any(headline_event(item).reason == "NodeLost" for item in ordered)
         sections = [
-            self._incident_section(incident, now, alone=len(ordered) == 1) for incident in ordered[:MAX_INCIDENTS]
+            self._incident_section(incident, now, alone=len(ordered) == 1)
+            for incident in ordered[:MAX_INCIDENTS]
+            if not (has_lost_node and _is_about_missing_peer(incident))  # The node's incident says the same.
         ]
         text += [line for section in sections for line in (*section, "")]
         if len(ordered) > MAX_INCIDENTS:
@@ -179,8 +189,7 @@ class MessageFormatter:
                     node=event.node,
                 )
             )
-        if display_name := get_display_name(incident.labels):
-            text = f"{escape_to_one_line(truncate(display_name, MAX_NAME_LENGTH))}: {text}"
+        text = _with_display_name(incident, text)
         if not incident.current:
             return text
         current = get_prose(incident, "current")
@@ -192,6 +201,18 @@ class MessageFormatter:
                 subject=text,
             )
         )
+
+    def _story_sentences(self, story: ServerStory) -> list[str]:
+        groups = (_with_display_name(incident, self._translate(text)) for incident, text in story.groups)
+        return [f"{text}." for text in (*map(self._translate, story.servers), *groups)]
+
+    def _story_subject(self, story: ServerStory) -> str:
+        """Name the servers and the most important group, and count the groups if there are more."""
+        first = " ".join(self._story_sentences(story)[: len(story.servers) + 1])
+        if len(story.groups) < 2:
+            return first
+        count = self._translate(msg("notification.group_count", "Groups in all: {count}.", count=len(story.groups)))
+        return f"{_shorten(first, MAX_SUBJECT_LENGTH - len(count) - 1)} {count}"
 
     def _incident_section(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
         """Return the lines about one incident: its cause, the recommended action and, if it is ``alone``, its
@@ -252,6 +273,11 @@ class MessageFormatter:
         today = time.date() == datetime.fromtimestamp(now, self._zone).date()
         return time.strftime("%H:%M:%S" if today else "%Y-%m-%d %H:%M:%S")
 
+    def _format_minute(self, now: float, seconds: float) -> str:
+        time = datetime.fromtimestamp(seconds, self._zone)
+        today = time.date() == datetime.fromtimestamp(now, self._zone).date()
+        return time.strftime("%H:%M" if today else "%Y-%m-%d %H:%M")
+
     def _page_link(self, incident: pb.Incident | None) -> str:
         page = self._contact.page.rstrip("/")
         if not page or incident is None:
@@ -266,11 +292,16 @@ def truncate(text: str, limit: int) -> str:
     return text if len(text) <= limit else text[: max(0, limit - 1)].rstrip() + "…"
 
 
+def _with_display_name(incident: pb.Incident, text: str) -> str:
+    name = get_display_name(incident.labels)
+    return f"{escape_to_one_line(truncate(name, MAX_NAME_LENGTH))}: {text}" if name else text
+
+
 def _shorten(headline: str, limit: int) -> str:
     """Fit a headline into a subject by dropping whole clauses or words. The body has the full text."""
     if len(headline) <= limit:
         return headline
-    for separator, ending in (("; ", ""), (" ", " …")):
+    for separator, ending in ((". ", "."), ("; ", ""), (" ", " …")):
         if (end := headline.rfind(separator, limit // 2, limit - 1)) >= 0:
             return headline[:end] + ending
     return truncate(headline, limit)
@@ -316,6 +347,11 @@ def _importance_sort_key(incident: pb.Incident) -> tuple[int | bool, ...]:
         is_problem, severity_rank(_shown_severity(incident)), not incident.current, is_outage, is_urgent(incident),
         not incident.over, bool(incident.group),
     )  # fmt: skip
+
+
+def _is_about_missing_peer(incident: pb.Incident) -> bool:
+    event = headline_event(incident)
+    return (event.reason, event.type) == (manager_event_reasons.MAJORITY_LOST, Severity.WARNING)
 
 
 def _first_problem(incident: pb.Incident) -> objects.Event | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.notifications import manager_event_reasons
-from hasys.model.event_catalog import CATALOG, format_advice
+from hasys.model.event_catalog import CATALOG, Severity, format_advice
 from hasys.v1 import objects_pb2 as objects
 
 
@@ -12,6 +12,8 @@ def advice_for(event: objects.Event) -> str:
     """Return the recommended action in English, with placeholders for names, or "" if no action is needed."""
     if event.reason in CATALOG:
         return format_advice(event.reason)
+    if (event.reason, event.type) == (manager_event_reasons.MAJORITY_LOST, Severity.WARNING):  # one of two nodes
+        return format_advice("NodeLost")
     if event.epoch or event.HasField("duration"):  # an outage that was recorded after its end
         return ""
     return manager_event_reasons.ADVICE.get(event.reason, "")

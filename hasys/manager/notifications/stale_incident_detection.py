@@ -20,8 +20,6 @@ _RUNNING_REASONS = (
     manager_event_reasons.GROUP_RECOVERED,
 )  # fmt: skip
 """The reasons of the events which state that the group runs on the event's node."""
-_BACKUP_PREFIXES = ("GroupBackup", "MassChange", "BackupsMissing", "BackupMaintenance")
-"""The loss of the majority does not outdate these events, because a lone survivor reports them too."""
 
 
 def current_state_if_outdated(incident: pb.Incident, cluster: WatchedCluster, problems: Mapping[str, str]) -> str:
@@ -36,9 +34,8 @@ def current_state_if_outdated(incident: pb.Incident, cluster: WatchedCluster, pr
         return describe_cluster_contact(cluster) if event.reason in manager_event_reasons.CLUSTER_ALERTS else RESOLVED
     if event.reason in manager_event_reasons.SEVERITIES and event.reason not in manager_event_reasons.RECOVERIES:
         return ""  # the condition monitor keeps its open alerts current
-    if event.reason.startswith(_BACKUP_PREFIXES):
-        return ""
-    if cluster.outages.is_quorum_lost:
+    is_from_survivor = bool(event.id) and event.node in cluster.outages.recent_responses()
+    if cluster.outages.is_quorum_lost and not is_from_survivor:
         if incident.group:
             return describe_group(cluster, incident.group)
         return describe_cluster_contact(cluster) if event.type == Severity.NORMAL else ""

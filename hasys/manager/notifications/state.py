@@ -19,6 +19,7 @@ from hasys.manager.notifications.message_format import MessageFormatter
 from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
 from hasys.manager.notifications.planned_work import update_work
 from hasys.manager.notifications.state_writer import StateWriter
+from hasys.manager.seen_events import SeenEvents
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes
@@ -30,6 +31,8 @@ _NO_EVENT_YET = 2**62
 _LOOKBACK_SECONDS = 60.0
 """Events from this long before a cluster was added still cause notifications."""
 _MAIL_SERVER_SETTING = "notifications.mail_server"
+_UNCOMMITTED_SETTING = "notifications.uncommitted "
+"""The prefix of the settings that hold, for each cluster, the IDs of the uncommitted events that were processed."""
 _AGGREGATOR_FIELDS = ("first", "last", "told", "troubles")
 _DETAIL_FIELDS = ("alerted", "recent", "recipients", "work", "failover_at")
 _DETAILS_SETTING = "notifications.incident "
@@ -58,6 +61,10 @@ class EventCursor:
         self.number, self.time = number, time if self.number == _NO_EVENT_YET else max(self.time, time)
         return True
 
+    def precedes_start(self, event: objects.Event, clock_skew: float) -> bool:
+        """Return whether the cluster was newly added, and the event happened before."""
+        return self.number == _NO_EVENT_YET and bool(event.time.ToNanoseconds() / 1e9 <= self.time + clock_skew)
+
 
 class NotificationState:
     """Holds the notification state. A change takes effect in memory at once, and ``flush`` persists it."""
@@ -75,6 +82,7 @@ class NotificationState:
         self.rules: dict[str, pb.Rule] = {}
         self.silences: dict[str, pb.SilenceEntry] = {}
         self.cursors: dict[str, EventCursor] = {}
+        self._uncommitted: dict[str, SeenEvents] = {}
         self.aggregators: dict[tuple[str, str], IncidentAggregator] = {}
         self.outbox = Outbox()
         self.on_event: Callable[[pb.Incident], None] = lambda incident: None
@@ -109,6 +117,8 @@ class NotificationState:
         self.silences = {entry.id: entry for entry in entries}
         for row in cursors:
             self.cursors[str(row["cluster"])] = EventCursor(row["event"], row["time"])  # type: ignore[arg-type]
+        for cluster in self.cursors:
+            self._uncommitted[cluster] = SeenEvents(json.loads(settings.get(_UNCOMMITTED_SETTING + cluster, "[]")))
         for row in incidents:
             key = str(row["cluster"]), str(row["subject"])
             incident = pb.Incident.FromString(_as_bytes(row["incident"]))
@@ -201,13 +211,20 @@ class NotificationState:
         self, cluster: str, cluster_name: str, events: Iterable[objects.Event], now: float, clock_skew: float
     ) -> None:
         """Aggregate the new events of a cluster whose clock is ``clock_skew`` seconds ahead of the local one."""
-        cursor = self.ensure_cursor(cluster, now)
+        cursor, seen = self.ensure_cursor(cluster, now), self._uncommitted.setdefault(cluster, SeenEvents())
+        has_uncommitted = False
         for event in events:
-            if cursor.advance(event, clock_skew):
+            if event.metadata.name:
+                is_new = cursor.advance(event, clock_skew) and event.id not in seen.ids
+            else:
+                is_new, has_uncommitted = seen.add(event) and not cursor.precedes_start(event, clock_skew), True
+            if is_new:
                 self.add_event_to_incident(
                     cluster, cluster_name, event, now + clock_skew - event.time.ToNanoseconds() / 1e9, now
                 )
         self.save_cursor(cluster)
+        if has_uncommitted:
+            self._writer.put(SETTINGS, name=_UNCOMMITTED_SETTING + cluster, value=json.dumps(list(seen.ids)))
 
     def ensure_cursor(self, cluster: str, now: float) -> EventCursor:
         """Return the cursor of a cluster. The cursor of a new cluster starts shortly before ``now``."""
@@ -280,6 +297,8 @@ class NotificationState:
         """Delete the cursor and the open incidents of a cluster that is no longer watched."""
         del self.cursors[cluster]
         self._writer.delete(EVENT_CURSORS, cluster)
+        self._uncommitted.pop(cluster, None)
+        self._writer.delete(SETTINGS, _UNCOMMITTED_SETTING + cluster)
         for aggregator in self.aggregators_of(cluster):
             self.delete_aggregator(aggregator)
 

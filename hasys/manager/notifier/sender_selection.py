@@ -10,12 +10,13 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import deepcopy
 
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.incidents import RESOLVES
-from hasys.manager.notifications.outbox import OutboxEntry, SendDecision
+from hasys.manager.notifications.outbox import MACHINE_CHANNELS, OutboxEntry, SendDecision
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as objects
@@ -24,7 +25,7 @@ SENDER_TIMEOUT_SECONDS = 5.0
 """A sender counts as absent if it has not responded, or its loop has not run, for this long."""
 GRACE_SECONDS = 4.0
 """How much later than this process a superior may notice an incident."""
-MAX_DELIVERED_EVENTS = 500
+MAX_DELIVERED_EVENTS = 2_000
 """The number of recently delivered events that senders exchange, so that one that was absent does not repeat them."""
 MANAGER_SENDER = ""
 """The name of the manager as a sender. It sorts before every notifier."""
@@ -94,9 +95,10 @@ class SenderCoordinator:
     # ------------------------------------------------------------ decision
     def decide_delivery(self, entry: OutboxEntry) -> SendDecision:
         """Decide whether to send, hold or discard an outbox entry that is ready."""
-        incident, now = entry.incident, self._monotonic()
         if self._was_delivered_by_other_sender(entry):
             return SendDecision.DISCARD
+        self._leave_out_delivered(entry)
+        incident, now = entry.incident, self._monotonic()
         if self.name == MANAGER_SENDER or self._clears_own_alert(entry):
             return SendDecision.SEND
         queued_at = self._last_event_queued_at(entry, now)
@@ -126,9 +128,9 @@ class SenderCoordinator:
             events, subject = entry.incident.events, _subject_digest(entry.contact, entry.incident)
             self._record_delivered(
                 {
-                    _event_digest(entry.contact, event): event.time.ToMicroseconds()
+                    digest: event.time.ToMicroseconds()
                     for event in events
-                    if event.metadata.name
+                    for digest in _event_digests(entry.contact, event)
                 }
             )
             for event in events:
@@ -148,14 +150,27 @@ class SenderCoordinator:
     def _was_delivered_by_other_sender(self, entry: OutboxEntry) -> bool:
         """Return whether another sender has delivered every significant event of the entry."""
         events = entry.incident.events
-        undelivered = [
-            event
-            for event in events
-            if not event.metadata.name or _event_digest(entry.contact, event) not in self._delivered
-        ]
+        undelivered = [event for event in events if not self._is_delivered(entry.contact, event)]
         return len(undelivered) < len(events) and all(
             event.type == Severity.NORMAL and event.reason not in RESOLVES for event in undelivered
         )
+
+    def _is_delivered(self, contact: str, event: objects.Event) -> bool:
+        return any(digest in self._delivered for digest in _event_digests(contact, event))
+
+    def _leave_out_delivered(self, entry: OutboxEntry) -> None:
+        """Keep a sender that was absent from repeating an alert together with its end, or a record of an event."""
+        if not any(self._is_delivered(entry.contact, event) for event in entry.incident.events):
+            return
+        entry.incident = incident = deepcopy(entry.incident)  # The entries of other contacts share it.
+        is_record = self._dispatcher.store.contacts[entry.contact].WhichOneof("way") in MACHINE_CHANNELS
+        for index, event in reversed(list(enumerate(incident.events))):
+            if not self._is_delivered(entry.contact, event):
+                continue
+            if is_record:
+                del incident.events[index]
+            elif incident.over:
+                event.type = str(Severity.NORMAL)
 
     def _last_event_queued_at(self, entry: OutboxEntry, now: float) -> float:
         """Return when the entry last gained an event, on the monotonic clock."""
@@ -190,8 +205,10 @@ def _subject_digest(contact: str, incident: pb.Incident) -> int:
     return _digest(contact, incident.cluster, incident.group, incident.node)
 
 
-def _event_digest(contact: str, event: objects.Event) -> int:
-    return _digest(contact, event.metadata.name, str(event.time.ToNanoseconds()))
+def _event_digests(contact: str, event: objects.Event) -> list[int]:
+    """Only the ID stays the same when an event is committed, but version 0.4.0 knows only the name and the time."""
+    by_name = [_digest(contact, event.metadata.name, str(event.time.ToNanoseconds()))] if event.metadata.name else []
+    return [*by_name, _digest(contact, event.id)] if event.id else by_name
 
 
 def _digest(*parts: str) -> int:

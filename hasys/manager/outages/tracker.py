@@ -16,10 +16,12 @@ back and proves otherwise. There are two proofs:
 from __future__ import annotations
 
 import json
+import math
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.config import SAFE
 from hasys.model.coded_messages import NODE_TEXT, msg
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
@@ -34,6 +36,10 @@ STALL_SECONDS = 3.0
 """A longer pause between two calls of the tracker means that the manager itself was not running."""
 SETTLE_SECONDS = 3.0
 """How long a new leader must show an old epoch as running. At first, a new leader repeats the stored phase."""
+TAKEOVER_SECONDS = 60.0
+"""How long the alerts wait for the result of a takeover, and how long a group may then take to start."""
+TAKEOVER_QUIET_SECONDS = 2.0
+"""The events of a takeover arrive within this time after the status that shows its result."""
 _HALF_SAMPLE_MICROS = 500_000
 """Half the interval between two status samples. The midpoint is the best estimate for the time of a failure."""
 SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
@@ -137,6 +143,9 @@ class OutageTracker:
         self._degraded: set[str] = set()
         """The groups that were Degraded in the last status before their outage."""
         self._down_since: dict[str, float] = {}
+        self._start_deadlines: dict[str, float] = {}
+        """The groups that a node is taking over by itself, each with the time by which it should serve."""
+        self._takeover_began = self._takeover_seen = -math.inf
         self._changes: dict[tuple[str, int], GroupStatePeriod | None] = {}
 
     # ------------------------------------------------------------ current state
@@ -159,6 +168,27 @@ class OutageTracker:
         return not self.is_quorum_lost and (
             self.reachability is not Reachability.MAJORITY or self.time_without_majority > STALE_STATUS_SECONDS
         )
+
+    @property
+    def is_pair(self) -> bool:
+        """Whether the cluster has a two-node policy, or runs like such a cluster because a third voter is absent."""
+        return self._has_policy
+
+    @property
+    def has_survivor(self) -> bool:
+        """Whether the cluster is a pair without a majority, whose remaining node reports what it observes."""
+        responses = self.recent_responses().values()
+        return self._has_policy and bool(responses) and all(status.cluster.observed for status in responses)
+
+    def is_taking_over(self, group: str) -> bool:
+        """Return whether a node without a majority is about to start the group, or has just begun to."""
+        return self._now < self._start_deadlines.get(group, -math.inf)
+
+    @property
+    def awaits_takeover(self) -> bool:
+        """Whether the next seconds will show the result of a takeover, so that one message can tell all of it."""
+        is_current = self._now - self._takeover_seen < TAKEOVER_QUIET_SECONDS
+        return is_current and self._now - self._takeover_began < TAKEOVER_SECONDS
 
     def downtime_seconds(self, group: str) -> float:
         """Return for how many seconds the majority has shown the group as not serving."""
@@ -259,6 +289,29 @@ class OutageTracker:
                 self._enter_state(group, GroupState.UNKNOWN, self._estimate_state_start(group), NO_MAJORITY)
             else:
                 self._on_group_down(name, group, responses)
+        self._follow_takeovers(responses)
+
+    def _follow_takeovers(self, responses: dict[str, api.StatusResponse]) -> None:
+        """Note which groups the members are starting by themselves, and which a user has stopped there."""
+        previous, self._start_deadlines = self._start_deadlines, {}
+        for member, status in responses.items():
+            cluster = status.cluster
+            # The guard announces a start only after it has missed several heartbeats.
+            is_detecting = (
+                cluster.policy not in ("", SAFE) and self.time_without_majority < cluster.detection_time.seconds
+            )
+            for view in status.groups if cluster.observed else ():
+                group = self.groups[view.name]
+                if view.held_by or (view.stopped and member == group.holder):
+                    group.stopped = view.stopped
+                elif view.HasField("starts_in") or (is_detecting and group.serving and group.holder not in responses):
+                    self._start_deadlines[view.name] = self._now + TAKEOVER_SECONDS
+                elif view.phase == Phase.STARTING:
+                    self._start_deadlines[view.name] = previous.get(view.name, self._now + TAKEOVER_SECONDS)
+        if any(map(self.is_taking_over, self._start_deadlines)):
+            if self._now - self._takeover_seen > ALERT_AFTER_SECONDS:
+                self._takeover_began = self._now
+            self._takeover_seen = self._now
 
     def _on_group_serving(self, name: str, group: TrackedGroup, view: api.GroupView) -> None:
         """Record that a member reports the group as serving on its own node."""
@@ -337,6 +390,7 @@ class OutageTracker:
             self._to_cluster_micros(self._now),
         )
         self._responses.clear()
+        self._start_deadlines.clear()
         self._last_active = {view.name: view.active for view in status.groups if is_serving(view) and not view.seats}
         leased = {node.name for node in status.nodes if node.lease.valid}
         for view in status.groups:

@@ -1,6 +1,6 @@
 """Test that the manager alerts on an outage and reports the downtime that a client saw.
 
-The manager must do so without events, because a cluster that is down records none.
+The manager cannot rely on events for this, because a cluster that is down records none.
 """
 
 from __future__ import annotations
@@ -115,8 +115,10 @@ def test_two_nodes_alert_without_counting_downtime_while_active_keeps_serving() 
         standby = {"n1": "n2", "n2": "n1"}[monitored.cluster.wait_running(GROUP)]
         down = monitored.manager.report(GROUP).down
         fault_time = monitored.power_off(standby)
-        alert = monitored.expect_critical("MajorityLost", fault_time)
-        assert has_message(alert.subject, "alert.groups_still_running", names="web")
+        alert = monitored.manager.receiver.wait("MajorityLost", fault_time)
+        assert alert.received - fault_time < MAX_ALERT_DELAY_SECONDS
+        assert alert.subject.startswith(f"[Warning] {standby} is down")
+        assert has_message(alert.subject, "alert.no_standby")
         assert "GroupDown" not in alert.reasons
         assert monitored.manager.report(GROUP).unobserved == 0
 

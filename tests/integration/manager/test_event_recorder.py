@@ -36,6 +36,7 @@ class FakeCluster:
         self.error = ""
         self.contact_age, self.leader_time = 0.0, T0 + 100.0
         self.client = SimpleNamespace(list=self._list)
+        self.outages = SimpleNamespace(has_survivor=False)
         self.newest = 0
         self.reachable = True
 
@@ -43,7 +44,7 @@ class FakeCluster:
         self.newest += count
         return [event(number, at=number) for number in range(self.newest - count + 1, self.newest + 1)]
 
-    async def _list(self, kind: str) -> api.ListResponse:
+    async def _list(self, kind: str, *, observed: bool) -> api.ListResponse:
         if not self.reachable:
             raise Unreached("no server answers")
         events = (event(number, at=number) for number in range(1, self.newest + 1))

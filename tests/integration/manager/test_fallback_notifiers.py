@@ -211,7 +211,9 @@ async def test_notifier_that_reported_outage_reports_recovery_after_restart(send
     senders.set_status(with_majority(term=2, epoch=2))
     for name in senders.harnesses:
         await senders.start(name)
-    assert await senders.run(20) == [("n2", "[OK] cluster factory has a majority again, and 1 more - factory")]
+    assert await senders.run(20) == [
+        ("n2", "[OK] cluster factory has a majority again. web is running on n1. - factory")
+    ]
 
 
 async def test_manager_outage_and_return_are_each_reported_once(senders: Senders) -> None:

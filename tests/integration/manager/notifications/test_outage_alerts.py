@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 LOST = "[Critical] cluster factory has no majority: no response from n1, w; groups down: web, and 1 more - factory"
-RESTORED = "[OK] cluster factory has a majority again, and 1 more - factory"
+RESTORED = "[OK] cluster factory has a majority again. web is running on n1. - factory"
 
 
 @pytest.fixture
@@ -62,19 +63,21 @@ async def test_group_restart_in_same_epoch_is_part_of_recovery_message(harness: 
 
 
 async def test_backup_alert_of_a_lone_survivor_is_sent_once(harness: NotificationHarness) -> None:
-    status = harness.clusters[0].status = without_majority("n2", held=True)
+    harness.clusters[0].status = without_majority("n2", held=True)
     await harness.advance(20)
     harness.take_subjects()
-    alert = event("MassChangeDetected", harness.now)
-    status.groups[0].backup.unrecorded.append(alert)
+    alert = event("MassChangeDetected", harness.now, node="n2")
+    unrecorded = deepcopy(alert)  # Version 0.4.0 repeats it in each status, without an ID.
+    unrecorded.ClearField("metadata")
+    await harness.receive(unrecorded, unrecorded)
     await harness.advance(310)
     (subject,) = harness.take_subjects()
     assert subject.startswith("[Critical] unusually many files of web")
     await _recover(harness)
-    await harness.publish(alert)
+    await harness.receive(alert)
     await harness.advance(10)
     assert harness.take_subjects() == [RESTORED]
-    await harness.publish(event("MassChangeDetected", harness.now))
+    await harness.receive(event("MassChangeDetected", harness.now, node="n2"))
     await harness.advance(310)
     assert len(harness.take_subjects()) == 1
 
@@ -97,7 +100,7 @@ async def test_unreachable_cluster_is_reported_once_across_manager_restart(harne
     harness.clusters[0].error, harness.clusters[0].status = "", without_majority("n2")
     await harness.advance(2)
     await _recover(harness)
-    assert harness.take_subjects() == ["[OK] cluster factory is reachable again, and 1 more - factory"]
+    assert harness.take_subjects() == ["[OK] cluster factory is reachable again. web is running on n1. - factory"]
 
 
 async def test_critical_rule_for_one_group_gets_its_outage_and_forced_failover(harness: NotificationHarness) -> None:

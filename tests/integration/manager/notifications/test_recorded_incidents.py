@@ -85,7 +85,8 @@ async def test_power_loss_gives_one_prompt_alert_and_one_all_clear(replay: Repla
     await _finish(replay)
     assert _titles(replay) == ["[Warning]", "[OK]"]
     (_, alert), (_, all_clear) = replay.sent
-    assert has_message(alert.subject, "notification.failed_over")
+    assert has_message(alert.subject, "alert.node_down_since")
+    assert has_message(alert.subject, "alert.failed_over_in")
     assert "fence-confirm" not in alert.text
     assert alert.created - replay.arrivals["GroupRunning"] <= 2
     assert 0 <= all_clear.created - replay.arrivals["RedundancyBack"] <= 6

@@ -86,6 +86,12 @@ class NotificationHarness:
         """Deliver events from the first cluster to the dispatcher."""
         await self.dispatcher.on_events(self.clusters[0], events)  # type: ignore[arg-type]
 
+    async def receive(self, *events: objects.Event) -> list[objects.Event]:
+        """Deliver events through the state of the first cluster, and return those that it has passed on."""
+        changes = [api.Change(object=objects.Object(event=event)) for event in events]
+        await self.publish(*(passed := self.clusters[0].state.apply_object_changes(changes)))
+        return passed
+
     async def advance(self, seconds: float, step: float = 1.0) -> None:
         """Advance both clocks by ``seconds`` and run one dispatcher pass every ``step`` seconds."""
         for _ in range(int(seconds / step)):

@@ -63,7 +63,8 @@ def test_failover_is_headline_even_when_redundancy_is_lost_afterwards() -> None:
     redundancy_lost = event("RedundancyLost", NOON + 2, node="n2", cause="n1 is lost")
     lost = incident(event("NodeLost", NOON - 1, cause="no keep-alive"))
     message = _format_message(lost, incident(*failover(NOON), redundancy_lost))
-    assert message.subject == "[Warning] web is running on n2 after a failover, and 1 more - factory"
+    story = "n1 is down since 20:59. web failed over to n2 in 1 s and is running."
+    assert message.subject == f"[Warning] {story} - factory"
 
 
 def test_control_characters_in_event_text_are_escaped() -> None:
