@@ -17,7 +17,7 @@ pytestmark = pytest.mark.anyio
 OCCURRENCES = {
     # A step of a failover, or its late report. The group and the node have their own all-clear.
     "AsynchronousFailover", "FenceConfirmed", "FenceStarted", "Fenced", "FileSystemStopped", "GuardFenced",
-    "NodeFenced", "NodeFencedItself", "NodeNotRebooted", "NodeRebooting", "NodeWentDown", "OathAdopted", "OathEnded",
+    "NodeFenced", "NodeFencedItself", "NodeNotRebooted", "NodeRebooting", "NodeWentDown", "OathEnded",
     "RecoveryContested", "SplitBrain", "StopOverdue",
     # One attempt has failed.
     "AdoptionAbandoned", "AgentCommandRefused", "CommandInterrupted", "ConfigFileRefused",

@@ -97,7 +97,7 @@ def test_every_event_has_message_and_warnings_have_advice(language: str) -> None
         assert message.subject
         if entry.severity != Severity.NORMAL and not advice_for(sample):
             without_advice.append(reason)
-    assert without_advice == ["OathEnded", "OathAdopted", "ForeignPrimary", "CommitsDropped"]
+    assert without_advice == ["OathEnded", "ForeignPrimary", "CommitsDropped"]
 
 
 @pytest.mark.parametrize("reason", ["BackupFailed", "GroupBackupFailed", "GroupBackupOverdue", "MassChangeDetected"])
