@@ -22,7 +22,7 @@ from hasys.manager.notifications.incidents import (
     worst_event_severity,
 )
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
-from hasys.manager.notifications.server_story import ServerStory, tell_server_story
+from hasys.manager.notifications.server_story import ServerStory, build_server_story
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -78,7 +78,7 @@ class MessageFormatter:
         subject = self.headline(worst)
         text = []
         by_importance = sorted(ordered, key=_importance_sort_key, reverse=True)
-        story = tell_server_story(by_importance, partial(self._format_minute, now)) if len(ordered) > 1 else None
+        story = build_server_story(by_importance, partial(self._format_minute, now)) if len(ordered) > 1 else None
         if story is not None:
             subject = self._story_subject(story)
             text += [truncate(" ".join(self._story_sentences(story)), MAX_LINE_LENGTH), ""]

@@ -23,7 +23,7 @@ class ServerStory(NamedTuple):
     groups: list[tuple[pb.Incident, str]]
 
 
-def tell_server_story(incidents: Sequence[pb.Incident], format_time: Callable[[float], str]) -> ServerStory | None:
+def build_server_story(incidents: Sequence[pb.Incident], format_time: Callable[[float], str]) -> ServerStory | None:
     """Return the story of these incidents, of which the first is the most important, or None if they have none."""
     related = [item for item in incidents if item.cluster == incidents[0].cluster and not item.current]
     heads = [(item, headline_event(item)) for item in related]
