@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from hasys.config import Member
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.v1 import raft_pb2
+
+if TYPE_CHECKING:
+    from hasys.v1 import raft_pb2
 
 
 def member_from_proto(name: str, message: pb.NodeSpec | api.MemberView | raft_pb2.Peer) -> Member:

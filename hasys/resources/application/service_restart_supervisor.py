@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import anyio
 from anyio import to_thread
@@ -16,11 +17,13 @@ from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
 from hasys.resources.application.escaped_processes import describe_escaped
-from hasys.resources.application.migration import Migrator, Move
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
 from hasys.resources.application.service_interface import Service, ServiceExit, StartFailed
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
 from hasys.v1 import objects_pb2
+
+if TYPE_CHECKING:
+    from hasys.resources.application.migration import Migrator, Move
 
 MIN_WORKER_PAUSE_SECONDS = 1.0
 STABLE_RUN_SECONDS = 60.0
