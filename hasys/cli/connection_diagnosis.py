@@ -14,9 +14,12 @@ from hasys.api.client import Context
 from hasys.config import API_PORT
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
+from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.verifying_tls import create_verifying_context
 
 _CLOSED = msg("cli_connection.closed", "it closed the connection")
+_VALIDITY_ERRORS = (9, 10)
+"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED; see X509_STORE_CTX_get_error(3)."""
 _TIMEOUT_SECONDS = 0.7
 """Time limit for probing all servers. It can be short, because a listening server accepts immediately."""
 
@@ -27,11 +30,14 @@ def diagnose_unreachable(context: Context) -> str:
     if expiry_date:
         return msg(
             "cli_connection.certificate_expired",
-            "the certificate {certificate} expired on {expiry_date}; run 'hasys cluster cert renew {directory}'",
+            "the certificate {certificate} expired on {expiry_date}; if this machine's clock is right, run 'hasys "
+            "cluster cert renew {directory}'",
             certificate=context.certificate,
             expiry_date=expiry_date,
             directory=shell_word(context.certificate.parent),
         )
+    if is_clock_behind(context.certificate):
+        return wrong_clock_message(context.certificate)
     try:
         tls_context = create_verifying_context(context.ca)
         tls_context.load_cert_chain(context.certificate, context.key)
@@ -96,6 +102,11 @@ def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
             # first.
             received = secure.recv(1)
     except ssl.SSLCertVerificationError as error:
+        if error.verify_code in _VALIDITY_ERRORS:
+            return msg(
+                "cli_connection.server_out_of_date",
+                "its certificate is not valid by this machine's clock; set the clock, or renew that certificate",
+            )
         return msg(
             "cli_connection.foreign_certificate",
             "its certificate does not belong to this cluster ({output})",
@@ -103,19 +114,19 @@ def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
         )
     except ssl.SSLError as error:
         reason = (error.reason or "").lower().replace("_", " ") or _CLOSED
-        return (
-            msg("cli_connection.certificate_rejected", "it rejects the client certificate ({reason})", reason=reason)
-            if "alert" in reason
-            else _wrong_port_message(port, reason)
-        )
+        return _rejection_message(reason) if "alert" in reason else _wrong_port_message(port, reason)
     except ConnectionResetError:
         received = b""
     except (OSError, ValueError):
         return ""
-    return (
-        ""
-        if received
-        else msg("cli_connection.certificate_rejected", "it rejects the client certificate ({reason})", reason=_CLOSED)
+    return "" if received else _rejection_message(_CLOSED)
+
+
+def _rejection_message(reason: str) -> str:
+    return msg(
+        "cli_connection.certificate_rejected",
+        "it rejects the client certificate ({reason}); its clock may be wrong, or its CA may have been replaced",
+        reason=reason,
     )
 
 

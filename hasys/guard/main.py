@@ -64,7 +64,6 @@ from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import LogSource, escape_to_one_line, format_json_line
-from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import ensure_private_directory
 from hasys.util.role_lock import RoleLock
 
@@ -195,9 +194,7 @@ class GuardProcess:
                 crash_log.read(config.crash_log_file),
                 crash_log.was_reset_by_watchdog(config.watchdog.device),
             ),
-            node_problem=lambda: (
-                read_problem_file(config.store_error_file) or _describe_clock_problem(config.certificate)
-            ),
+            node_problem=lambda: read_problem_file(config.store_error_file),
             disk_probe=disk_probe.create(config.data_dir, config.run_dir, self.loop),
             read_service_report=lambda: ServiceReport.read(config.run_dir),
             kill_store=self._kill_store,
@@ -386,11 +383,6 @@ def read_problem_file(path: Path) -> str:
         return escape_to_one_line(path.read_text("utf-8", "replace")[:MAX_PROBLEM_CHARS].strip())
     except OSError:
         return ""
-
-
-def _describe_clock_problem(certificate: Path) -> str:
-    """Return a message if the clock is behind, which may keep this node's agent from reaching any store."""
-    return wrong_clock_message(certificate) if is_clock_behind(certificate) else ""
 
 
 def _may_reset(config: NodeConfig) -> bool:

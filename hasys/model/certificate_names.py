@@ -12,6 +12,8 @@ FIRST_FINGERPRINT = "dnQualifier"
 """The attribute in which a manager's renewed certificate states the fingerprint under which it is enrolled."""
 CA_REPLACEMENT = "cluster.ca"
 """The subject under which a replacement of the CA is recorded as an unfinished command."""
+TUNNEL_SERVER_NAME = "tunnel.hasys"
+"""The name in the ClientHello that distinguishes the API tunnel from a consensus connection."""
 FIRST_CA = "first"
 """The ID of the CA that ``hasys init`` created."""
 

@@ -923,8 +923,8 @@ _REASONS = (
     # Certificate events, reported by each member about itself.
     EventReason(
         "CertificateEnds", W, "the certificate of {node} expires {cause}",
-        meaning="Recorded 60, 30, 14, 7, 3, 2 and 1 days before the expiry. The other members reject a member whose "
-        "certificate has expired, and all certificates from `hasys init` expire on the same day.",
+        meaning="Recorded 60, 30, 14, 7, 3, 2 and 1 days before the expiry. Clients and the web manager reject a "
+        "member whose certificate has expired, and all certificates from `hasys init` expire on the same day.",
         advice="The automatic renewal has failed, and the member's log says why. Run `hasys cluster cert renew "
         "--member NODE` on the machine with the CA key. No restart is needed.",
     ),

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
+import os
 import socket
+import struct
 import sys
 from contextlib import closing
 
@@ -11,7 +13,9 @@ __all__ = [
     "CAN_BIND_ABSENT_ADDRESS",
     "allow_absent_address",
     "allow_rebind",
+    "bind_abstract",
     "interface_addresses",
+    "is_from_this_process",
     "is_port_in_use",
     "is_retransmitting",
     "limit_segment_size",
@@ -30,6 +34,12 @@ if sys.platform == "win32":
         limit_unacknowledged_data,
         set_receive_buffer,
     )
+
+    def bind_abstract(name: str) -> socket.socket:
+        raise OSError(errno.EAFNOSUPPORT, os.strerror(errno.EAFNOSUPPORT))
+
+    def is_from_this_process(sock: socket.socket) -> bool:
+        return False
 else:
     from hasys.linux.netlink import RouteNetlink
 
@@ -37,6 +47,7 @@ else:
     _IP_FREEBIND = 15
     _SO_RCVBUFFORCE = 33
     _NOTSENT_LOWAT = 25
+    _PEER_CREDENTIALS = struct.Struct("3i")
     _RETRANSMITS_OFFSET = 2
     """The offset of ``tcpi_retransmits`` in ``struct tcp_info``."""
 
@@ -67,6 +78,21 @@ else:
     def is_retransmitting(sock: socket.socket) -> bool:
         """Return whether the kernel is known to be retransmitting data that was not acknowledged in time."""
         return bool(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _RETRANSMITS_OFFSET + 1)[_RETRANSMITS_OFFSET])
+
+    def bind_abstract(name: str) -> socket.socket:
+        """Return a non-blocking Unix socket with this name in the abstract namespace, which Windows lacks."""
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        try:
+            sock.bind(f"\0{name}")
+        except OSError:
+            sock.close()
+            raise
+        return sock
+
+    def is_from_this_process(sock: socket.socket) -> bool:
+        """Return whether this process has opened the other end of a Unix socket."""
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+        return bool(_PEER_CREDENTIALS.unpack(credentials)[0] == os.getpid())
 
     def interface_addresses() -> list[str]:
         """Return the IP addresses of this machine's interfaces. A container may forbid this."""

@@ -5,13 +5,17 @@ They expose nothing of Raft except the leadership proof that a grant needs (see 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+import socket
+import ssl
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from hasys.config import Member, NodeConfig
 from hasys.lease.leader_view_of_guards import LeadershipProof as LeadershipProof
 from hasys.model.coded_messages import msg
+
+TunnelAcceptor = Callable[[socket.socket, ssl.SSLContext], Awaitable[None]]
 
 
 class StateMachine(Protocol):
@@ -77,6 +81,8 @@ class EngineCallbacks:
     """Returns whether the log names a successor at another site. Only Raft uses it: an etcd cluster has one site."""
     get_all_members: Callable[[], Sequence[Member]] = tuple
     """Returns all members, including those without a store. It is called from other threads."""
+    accept_tunnel: TunnelAcceptor | None = None
+    """Takes over a connection of the API tunnel. Without it, such a connection is refused."""
     may_promote: Callable[[str], bool] = lambda name: True
     """Returns whether a member that has caught up may begin to vote. Only Raft uses it: etcd has no two-node policy."""
     get_service_claim: Callable[[str], ServiceClaim] = lambda peer: ServiceClaim()
@@ -131,7 +137,7 @@ class EngineStatus:
     peer_reports: Mapping[str, tuple[float, bytes]] = field(default_factory=dict)
     """On the leader, each follower's latest report from its other components, with its local arrival time."""
     certificate_errors: Mapping[str, str] = field(default_factory=dict)
-    """The members that are unreachable because of a certificate's validity period, each with advice on the fix."""
+    """The members that respond, but have no connection because a certificate is refused, each with the reason."""
     awaited_remote: tuple[str, ...] = ()
     """On the leader, the members at other sites that must respond before groups that could also run there may run.
 
@@ -278,6 +284,8 @@ class ReconfigurableEngine(ConsensusEngine, Protocol):
 def site_recovery_hint(engine: ConsensusEngine, config: NodeConfig) -> str:
     """Return advice to append to a "no leader" message, or "" if this member cannot end that state."""
     members, voters = engine.members() or config.members, engine.status().voters
+    if engine.status().certificate_errors.keys() & voters:  # Those members are running, and may be serving.
+        return ""
     remote_sites = [member.site for member in members if member.name in voters and member.site != config.me.site]
     largest = max(map(remote_sites.count, remote_sites), default=0)
     if 2 * largest > len(voters):

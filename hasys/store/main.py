@@ -206,6 +206,7 @@ class Store:
             ),
             has_successor=lambda: bool(machine.next_generation_starter),
             get_all_members=lambda: self.directory.members,
+            accept_tunnel=lambda connection, tls: self.api.tunnel.accept(connection, tls),
             may_promote=self._may_vote,
             get_service_claim=lambda peer: self._service.claim_against(peer, self._generation_id()),
             has_data=self._service.has_data,

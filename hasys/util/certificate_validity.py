@@ -128,7 +128,7 @@ def _read(certificate: Path, parse: Callable[[bytes], _Field]) -> _Field:
         ) from None
 
 
-@lru_cache(maxsize=4)  # The guard reads its certificate every second.
+@lru_cache(maxsize=4)
 def _parse_validity(pem: bytes) -> Validity:
     der = _first_certificate_der(pem.decode("ascii"))
     _, body, _ = _read_der_element(der, 0)
@@ -182,6 +182,13 @@ def is_clock_behind(certificate: Path, now: float | None = None) -> bool:
         return (time.time() if now is None else now) < read_validity(certificate).not_before
     except ConfigRefused:
         return False  # unknown without a readable certificate
+
+
+def is_out_of_date(certificates: bytes) -> bool:
+    """Return whether this machine's clock is outside the validity period of any of these PEM certificates."""
+    begin = _BEGIN.encode()
+    periods = (_parse_validity(begin + body) for body in certificates.split(begin)[1:])
+    return any(not period.not_before <= time.time() <= period.not_after for period in periods)
 
 
 def days_left(validity: Validity) -> int:

@@ -11,7 +11,6 @@ from hasys.model import key_generation
 from hasys.model.certificate_names import ca_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.util.certificate_validity import is_clock_behind
 
 NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
 
@@ -31,8 +30,7 @@ def cluster_protocol(cluster_id: str) -> str:
 def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.SSLContext:
     """Return a context for mutual TLS 1.3 with the cluster's CA. The caller checks the peer's name afterwards.
 
-    A machine without a clock battery boots in 1970. Every certificate then appears not yet valid and none appears
-    expired. Such a clock proves nothing, so the member ignores validity periods until its clock is set.
+    Validity periods are ignored. A member's identity ends with its membership, and a wrong clock must not end it.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -40,8 +38,7 @@ def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(ca)
     context.load_cert_chain(certificate, key)
-    if is_clock_behind(certificate):
-        context.verify_flags |= NO_CHECK_TIME
+    context.verify_flags |= NO_CHECK_TIME
     return context
 
 

@@ -2729,7 +2729,9 @@ class NodeView(_message.Message):
     site: _builtins.str
     """The node's site. If empty, it is the first site."""
     message_code: _builtins.str
-    """Identifies `message`: CertificateExpiring, PathFault, NoLeader, CutOff, or empty. More may be added."""
+    """Identifies `message`: CertificateExpiring, CertificateRefused, ClockDiffers, PathFault, NoLeader, CutOff, or empty.
+    More may be added.
+    """
     disk_failed: _builtins.bool
     """The disk that holds the node's store is not writable."""
     agent_down: _builtins.bool

@@ -6101,7 +6101,7 @@ class NodeStatus(_message.Message):
 
     @_builtins.property
     def certificate_ends(self) -> _timestamp_pb2.Timestamp:
-        """When the node's connections stop working because its own certificate or the CA's expires, as last reported."""
+        """When the node's own certificate or the CA's expires, as last reported."""
 
     @_builtins.property
     def reboot(self) -> Global___NodeReboot:

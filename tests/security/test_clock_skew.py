@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.node.certificates.pki import CertificateAuthority
-from hasys.store.log.connections import certificate_validity_advice, tls_context
+from hasys.store.log.connections import describe_refusal, tls_context
 from hasys.util.certificate_validity import read_validity
 from tests.support.messages import starts_with_message
 
@@ -63,36 +63,23 @@ def test_slow_clock_at_cluster_creation_does_not_shorten_certificate_lifetime(
     assert read_validity(ca).not_after > now + 3600 * 86_400
 
 
-def test_expired_certificate_is_rejected_when_clock_is_plausible(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    issuer = CertificateAuthority.create("shop", "shop-1")
-    client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
-    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
-    server = tls_context(*write_tls_files(tmp_path / "n2", issuer, "n2"), server=True)
-    with pytest.raises(ssl.SSLCertVerificationError, match="has expired"):
+@pytest.mark.parametrize("expired", ["n1", "n2"])
+def test_expired_certificate_does_not_lock_member_out(tmp_path: Path, expired: str) -> None:
+    """The end that refuses it could not tell whether its own clock is ahead."""
+    issuer, files = CertificateAuthority.create("shop", "shop-1"), {}
+    for name in ("n1", "n2"):
+        with pytest.MonkeyPatch.context() as patch:
+            if name == expired:
+                patch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
+            files[name] = write_tls_files(tmp_path / name, issuer, name)
+    handshake(tls_context(*files["n1"], server=True), tls_context(*files["n2"], server=False))
+
+
+def test_certificate_of_another_ca_is_refused_with_a_reason(tmp_path: Path) -> None:
+    ours, theirs = (CertificateAuthority.create(name, f"{name}-1") for name in ("shop", "mail"))
+    client = tls_context(*write_tls_files(tmp_path / "n1", ours, "n1"), server=False)
+    server = tls_context(*write_tls_files(tmp_path / "n2", theirs, "n2"), server=True)
+    with pytest.raises(ssl.SSLCertVerificationError) as refusal:
         handshake(server, client)
-
-
-def test_both_ends_describe_certificate_date_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    issuer = CertificateAuthority.create("shop", "shop-1")
-    server = tls_context(*write_tls_files(tmp_path / "w", issuer, "w"), server=True)
-    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
-    client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client_end, server_end = (
-        client.wrap_bio(to_client, to_server),
-        server.wrap_bio(to_server, to_client, server_side=True),
-    )
-    with pytest.raises(ssl.SSLWantReadError):
-        client_end.do_handshake()
-    with pytest.raises(ssl.SSLWantReadError):
-        server_end.do_handshake()
-    client_end.do_handshake()  # With TLS 1.3 the client finishes before the server has checked its certificate.
-    with pytest.raises(ssl.SSLError) as refusal:
-        server_end.do_handshake()
-    assert starts_with_message(certificate_validity_advice(refusal.value), "store_transport.peer_certificate_expired")
-    with pytest.raises(ssl.SSLError) as alert:
-        client_end.read(1)
-    assert starts_with_message(certificate_validity_advice(alert.value), "store_transport.own_certificate_expired")
-    assert certificate_validity_advice(ConnectionResetError()) == certificate_validity_advice(None) == ""
+    assert starts_with_message(describe_refusal(refusal.value), "store_transport.other_ca")
+    assert describe_refusal(ConnectionResetError()) == describe_refusal(None) == ""

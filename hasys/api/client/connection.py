@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,7 +13,9 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2
 
 from hasys.api.client.caller_certificate_identity import LEADER_HEALTH_SERVICE
+from hasys.api.client.context import Context
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
+from hasys.api.client.tunnel import PROBE_INTERVAL_SECONDS, Tunnel
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NoMajority, Unknown
 from hasys.util import cancellation
@@ -41,6 +44,7 @@ class ServerConnection:
 
     target: str
     identity: TlsIdentity
+    context: Context
     channel: Any = None
     identity_version: int = 0
     """The version of the TLS identity that the channel presents."""
@@ -53,15 +57,25 @@ class ServerConnection:
     no_quorum_until: float = 0.0
     """Until this time, even servers that are not connected yet are tried first, because this one knows no leader."""
     stubs: dict[str, Any] = field(default_factory=dict)
+    tunnel: Tunnel | None = None
+    """The alternative to gRPC's TLS. A member's client has it from the first failure on."""
+    has_failed: bool = False
+    is_tunneled: bool = False
+    """Whether the channel uses the tunnel."""
 
     def get_channel(self) -> Any:
-        """Return the channel. After a certificate renewal, open a new one and let the old one finish its calls."""
-        if self.identity_version != self.identity.version:
+        """Return the channel. If the certificate or the route changes, the old one finishes its calls."""
+        tunnel = self.tunnel if self.tunnel is not None and self.tunnel.is_needed else None
+        if self.identity_version != self.identity.version or self.is_tunneled != (tunnel is not None):
             self.retire()
         if self.channel is None:
-            self.identity_version = self.identity.version
+            self.identity_version, self.is_tunneled = self.identity.version, tunnel is not None
             options = _channel_options(self.long_lived, self.timeout_scale())
-            self.channel = grpc.aio.secure_channel(self.target, self.identity.client_credentials(), options=options)
+            self.channel = (
+                tunnel.open_channel(options)
+                if tunnel is not None
+                else grpc.aio.secure_channel(self.target, self.identity.client_credentials(), options=options)
+            )
         return self.channel
 
     def retire(self) -> None:
@@ -73,24 +87,33 @@ class ServerConnection:
             self.channel = None
             self.stubs.clear()
 
+    def close_tunnel(self) -> None:
+        if self.tunnel is not None:
+            self.tunnel.close()
+
     def is_ready(self) -> bool:
         """Return whether the channel is connected, and start to connect if it is idle."""
-        return bool(self.get_channel().get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY)
+        state = self.get_channel().get_state(try_to_connect=True)
+        if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+            self._probe_tunnel()
+        return bool(state is grpc.ChannelConnectivity.READY)
 
     async def connect(self) -> bool:
         """Wait until the server is connected or known to be down, and return whether it is connected."""
-        channel = self.get_channel()
-        try:
-            async with asyncio.timeout(CONNECT_TIMEOUT * self.timeout_scale()):
-                while True:
-                    state = channel.get_state(try_to_connect=True)
-                    if state is grpc.ChannelConnectivity.READY:
-                        return True
-                    if state in (grpc.ChannelConnectivity.TRANSIENT_FAILURE, grpc.ChannelConnectivity.SHUTDOWN):
-                        return False
-                    await channel.wait_for_state_change(state)
-        except TimeoutError:
-            return False
+        state = await wait_for_connection(self.get_channel(), CONNECT_TIMEOUT * self.timeout_scale())
+        # The probe runs in the background, so that a dead server delays nobody. A wrong clock here leaves no choice.
+        probe = self._probe_tunnel() if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE else None
+        if probe is not None and not self.is_tunneled and self.identity.is_out_of_date():
+            await asyncio.wait([probe])
+            if not probe.cancelled():
+                state = await wait_for_connection(self.get_channel(), CONNECT_TIMEOUT * self.timeout_scale())
+        return state is grpc.ChannelConnectivity.READY
+
+    def _probe_tunnel(self) -> asyncio.Task[None] | None:
+        """Begin to find out whether a date is the reason why the channel fails. gRPC does not tell."""
+        if not self.has_failed:
+            self.has_failed, self.tunnel = True, Tunnel.to_server(self.identity, self.context, self.target)
+        return self.tunnel.probe(PROBE_INTERVAL_SECONDS * self.timeout_scale()) if self.tunnel is not None else None
 
     async def has_leader(self) -> bool:
         """Return whether the server knows a leader again after a failure.
@@ -124,6 +147,17 @@ class ServerConnection:
         self.penalized_until = asyncio.get_running_loop().time() + PENALTY_SECONDS
         if isinstance(error, NoMajority):
             self.no_quorum_until = self.penalized_until
+
+
+async def wait_for_connection(channel: grpc.aio.Channel, timeout: float) -> grpc.ChannelConnectivity:
+    """Connect the channel, and return its state once it is ready or has failed, or after the timeout."""
+    state = channel.get_state(try_to_connect=True)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            while state in (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING):
+                await channel.wait_for_state_change(state)
+                state = channel.get_state(try_to_connect=True)
+    return state
 
 
 def _channel_options(long_lived: bool, timeout_scale: float) -> list[tuple[str, int]]:

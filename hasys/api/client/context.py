@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import yaml
@@ -39,6 +39,8 @@ class Context:
 
     With None, a watch waits forever, and a call keeps looking for a server until its timeout.
     """
+    member: NodeConfig | None = field(default=None, compare=False, repr=False)
+    """The member whose credentials these are. Its clients reach the stores whatever the date."""
 
 
 def load_context(path: Path | str) -> Context:
@@ -103,7 +105,7 @@ def from_node_config(config: NodeConfig) -> Context:
     others = (member for member in config.voters if member.name != config.name)
     servers = targets_of((*([config.me] if config.me.has_store else []), *others))
     files = config.ca, config.certificate, config.key
-    return Context(config.cluster, servers, *files, follow_leader=not config.me.has_store, patience=None)
+    return Context(config.cluster, servers, *files, follow_leader=not config.me.has_store, patience=None, member=config)
 
 
 def targets_of(members: Iterable[Member]) -> tuple[str, ...]:

@@ -77,7 +77,9 @@ class ServerPool:
         """The tasks that close connections to servers that are no longer used."""
 
     def _create_server_connection(self, target: str) -> ServerConnection:
-        return ServerConnection(target, self._identity, long_lived=self._lasting, timeout_scale=self._timeout_scale)
+        return ServerConnection(
+            target, self._identity, self.context, long_lived=self._lasting, timeout_scale=self._timeout_scale
+        )
 
     def _timeout_scale(self) -> float:
         """Return the factor by which connection timeouts are extended when many clients share the servers.
@@ -106,6 +108,7 @@ class ServerPool:
             if server.channel is not None:
                 await server.channel.close(None)
                 server.channel = None
+            server.close_tunnel()
 
     def set_servers(self, targets: Sequence[str]) -> None:
         """Replace the list of servers, in order of preference. Calls in progress on a removed server finish there."""
@@ -117,6 +120,7 @@ class ServerPool:
         self.context = replace(self.context, servers=tuple(targets))
         for server in dropped:
             server.retire()
+            server.close_tunnel()
             self._closing |= server.closing
 
     async def call(

@@ -11,6 +11,7 @@ import grpc
 
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
+from hasys.util.certificate_validity import is_out_of_date
 from hasys.util.files import signature
 
 log = logging.getLogger(__name__)
@@ -36,6 +37,7 @@ class TlsIdentity:
 
     def __init__(self, ca: Path, certificate: Path, key: Path) -> None:
         """Read the files. Raise ``ConfigRefused`` if they are missing or do not match each other."""
+        self.paths = ca, certificate, key
         self._files = (("tls.ca", ca), ("tls.certificate", certificate), ("tls.key", key))
         self._lock = threading.Lock()
         self._last_signature = self._file_change_signatures()
@@ -63,6 +65,11 @@ class TlsIdentity:
             self._last_signature, self._pems = current, pems
             self.version += 1
             return True
+
+    def is_out_of_date(self) -> bool:
+        """Return whether this machine's clock is outside the validity period of the certificate or of a CA."""
+        ca, certificate, _ = self._pems
+        return is_out_of_date(certificate) or is_out_of_date(ca)
 
     def server_credentials(self) -> grpc.ServerCredentials:
         """Return server credentials that require a client certificate from the cluster's CA and follow renewals."""

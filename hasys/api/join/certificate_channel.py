@@ -22,7 +22,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.portable import sockets
 from hasys.util import commands, dataclass_json
-from hasys.util.tls import NO_CHECK_TIME, cluster_protocol, node_name, peer_role, tls_context
+from hasys.util.tls import cluster_protocol, node_name, peer_role, tls_context
 
 log = logging.getLogger(__name__)
 
@@ -133,7 +133,6 @@ HelperRequest = OfferRequest | Grant | Contact | ClientRenewal
 
 def call(member: Member, cluster_id: str, context: ssl.SSLContext, request: object) -> Reply:
     """Send a request to the first address at which the member responds. Raises ``Refused``."""
-    context.verify_flags |= NO_CHECK_TIME
     context.set_alpn_protocols([cluster_protocol(cluster_id)])
     errors = []
     for address in member.addresses:
@@ -227,7 +226,6 @@ class ChannelServer:
         try:
             plain.settimeout(CONNECT_SECONDS)
             context = tls_context(config.ca, config.certificate, config.key, server=True)
-            context.verify_flags |= NO_CHECK_TIME
             with context.wrap_socket(plain, server_side=True) as connection:
                 line = _read_line(connection)
                 try:

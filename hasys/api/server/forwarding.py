@@ -15,6 +15,7 @@ import grpc
 from hasys.api.client.caller_certificate_identity import REQUEST_ID_KEY, Caller, get_request_id
 from hasys.api.client.rpc_caller import LEADER_KEY
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsIdentity
+from hasys.api.client.tunnel import Tunnel
 from hasys.api.schema.errors import CODES, FAULTS, NO_MAJORITY, NOTHING_CHANGED, REASON, to_status
 from hasys.config import Member, NodeConfig, endpoint
 from hasys.model import compat
@@ -41,7 +42,9 @@ class Forwarder:
         self._config = config
         self._engine = engine
         self._identity = TlsIdentity(config.ca, config.certificate, config.key)
-        self._identity_version = 0
+        self._route = 0, False
+        """The version of the identity that the channels present, and whether they use the tunnel."""
+        self._tunnel: Tunnel | None = None
         self._members = {m.name: m for m in config.members}
         self._leader: str | None = None
         self._channels: dict[grpc.aio.Channel, set[Any]] = {}
@@ -75,6 +78,12 @@ class Forwarder:
         for call in tuple(self._active_calls):
             call.cancel()
         self._close_channels(None)
+        self._close_tunnel()
+
+    def _close_tunnel(self) -> None:
+        if self._tunnel is not None:
+            self._tunnel.close()
+            self._tunnel = None
 
     def _refresh_known_leader(self) -> None:
         leader = self._engine.status().leader
@@ -120,6 +129,7 @@ class Forwarder:
         channels, self._channels = self._channels, {}
         for channel in channels:
             await channel.close(None)
+        self._close_tunnel()
 
     async def forward_unary(self, method: str, request: bytes, caller: Caller, context: Any) -> bytes:
         """Forward a unary RPC and relay its response or error. Raise ``Unavailable`` if there is no leader."""
@@ -207,13 +217,18 @@ class Forwarder:
     def _get_leader_channel(self, leader: Member) -> grpc.aio.Channel:
         """Return a channel to the leader that has capacity for another call."""
         self._identity.reload()
-        if self._identity_version != self._identity.version:
-            self._identity_version = self._identity.version
+        tunnel = self._tunnel = self._tunnel or Tunnel.to_member(self._identity, self._config, leader)
+        if any(channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE for channel in self._channels):
+            tunnel.probe()
+        if self._route != (route := (self._identity.version, tunnel.is_needed)):
+            self._route = route
             self._close_channels(FORWARD_TIMEOUT)
         channel = next(
             (candidate for candidate, calls in self._channels.items() if len(calls) < MAX_CALLS_PER_CONNECTION), None
         )
-        if channel is None:
+        if channel is None and tunnel.is_needed:
+            self._channels[channel := tunnel.open_channel(CHANNEL_OPTIONS)] = set()
+        elif channel is None:
             channel = grpc.aio.secure_channel(
                 grpc_target(leader, last_first=self._prefer_last_address),
                 self._identity.client_credentials(),

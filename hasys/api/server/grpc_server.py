@@ -51,6 +51,7 @@ from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.api.server.tasks_service import TasksService
+from hasys.api.server.tunnel_server import TunnelServer
 from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
 from hasys.model.cluster_view import ClusterView
@@ -116,6 +117,7 @@ class ApiServer:
             lambda: cluster.status.replaced_servers if (cluster := machine.cluster()) is not None else {},
         )
         self._issuers = TrustedIssuers(config.ca)
+        self.tunnel = TunnelServer(config, self._issuers, self._create_server)
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()
@@ -218,12 +220,14 @@ class ApiServer:
                 if self._issuers.has_new_retirement():  # gRPC can end open connections only by stopping a server.
                     self._end_watches(msg("api.shutting_down", "the server is shutting down"))
                     await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
+                    await self.tunnel.stop(STOP_GRACE_SECONDS)
                     servers.clear()
         finally:
             for task in tasks:
                 task.cancel()
             self._end_watches(msg("api.shutting_down", "the server is shutting down"))
             await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
+            await self.tunnel.stop(STOP_GRACE_SECONDS)
             await self._forwarder.close()
 
     async def _listen_on_new_addresses(self, servers: dict[str, grpc.aio.Server]) -> None:
@@ -234,13 +238,17 @@ class ApiServer:
         if servers:
             self.listening.set()
 
+    def _create_server(self) -> grpc.aio.Server:
+        server = grpc.aio.server(options=list(SERVER_OPTIONS), maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS)
+        server.add_generic_rpc_handlers((self._router,))
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
+        return server
+
     async def _listen(self, address: str) -> grpc.aio.Server:
         # Each server needs its own credentials: gRPC fetches the first certificate once and tells only one server of a
         # renewal.
         credentials = TlsIdentity(self._config.ca, self._config.certificate, self._config.key).server_credentials()
-        server = grpc.aio.server(options=list(SERVER_OPTIONS), maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS)
-        server.add_generic_rpc_handlers((self._router,))
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
+        server = self._create_server()
         reflection.enable_server_reflection((*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME), server)
         host = f"[{address}]" if ":" in address else address
         try:
@@ -324,6 +332,8 @@ class ApiServer:
     # ------------------------------------------------------------ handlers
     def authenticate(self, context: Any) -> Caller:
         auth_context, metadata = context.auth_context(), dict(context.invocation_metadata() or ())
+        if "x509_subject" not in auth_context:
+            auth_context = self.tunnel.auth_context(context)
         subject, pem = (auth_context.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
         caller = self._auth.authenticate(
             subject,

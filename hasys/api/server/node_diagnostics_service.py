@@ -19,7 +19,9 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from hasys.api.client.caller_certificate_identity import ADMIN, NODE, Caller
+from hasys.api.client.connection import wait_for_connection
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
+from hasys.api.client.tunnel import Tunnel
 from hasys.api.schema.errors import Denied, Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
@@ -60,6 +62,9 @@ LOG_CHUNK_BYTES = 64 * 1024
 """The amount of log text read for one response."""
 
 _Result = TypeVar("_Result")
+
+_REFUSAL_SECONDS = 0.8
+"""A refused certificate fails a connection within this time. A machine that is off fails it only after a second."""
 
 
 class NodesService:
@@ -412,11 +417,17 @@ class NodesRouter:
     async def _open_channel_to_node(self, node: str) -> AsyncIterator[grpc.aio.Channel]:
         """Open a channel to the node for a single call. These calls are too rare to justify keeping it."""
         self._identity.reload()
-        options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", node)]
+        member, options = self._members[node], [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", node)]
         async with grpc.aio.secure_channel(
-            grpc_target(self._members[node]), self._identity.client_credentials(), options=options
+            grpc_target(member), self._identity.client_credentials(), options=options
         ) as channel:
-            yield channel
+            with contextlib.closing(Tunnel.to_member(self._identity, self._config, member)) as tunnel:
+                if await wait_for_connection(channel, _REFUSAL_SECONDS) is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+                    await tunnel.probe()
+                async with (
+                    tunnel.open_channel(CHANNEL_OPTIONS) if tunnel.is_needed else contextlib.nullcontext(channel)
+                ) as usable:
+                    yield usable
 
 
 def requested_monitor(request: api.TryMonitorRequest) -> pb.Object:

@@ -80,8 +80,9 @@ def _warn_about_client_certificate() -> None:
             warn(
                 msg(
                     "cli_status.client_certificate_expiring",
-                    "hasys: warning: {certificate} expires in {days} days and has not renewed itself; run 'hasys "
-                    "cluster cert renew DIRECTORY' for it on a server that has the CA key",
+                    "hasys: warning: {certificate} expires in {days} days and has not renewed itself; if this "
+                    "machine's clock is right, run 'hasys cluster cert renew DIRECTORY' for it on a server that has "
+                    "the CA key",
                     certificate=files.certificate,
                     days=int(seconds // 86_400),
                 )

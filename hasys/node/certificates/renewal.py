@@ -162,7 +162,7 @@ def renew_and_report(
     renewed = report is not None and period.not_after > report.ends
     days = math.floor((period.not_after - now) / SECONDS_PER_DAY)
     if not renewed:
-        problem = f"expires in {days} days" if days >= 0 else "has expired, and the other members reject it"
+        problem = f"expires in {days} days" if days >= 0 else "has expired, unless the clock is ahead"
         advice = f"run 'hasys cluster cert renew --member {config.name}' on the machine that has the CA key"
         print(
             f"the certificate of {config.name} {problem} ({expires_at:%Y-%m-%d}): {advice}", file=sys.stderr, flush=True

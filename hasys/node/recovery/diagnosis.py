@@ -15,8 +15,8 @@ from hasys.api.schema.reasons import group_reason
 from hasys.api.schema.service_state import is_failing_over
 from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
 from hasys.model import compat
-from hasys.model.coded_messages import concat, msg
-from hasys.model.message_codes import ReasonKind
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.node.recovery import split_brain
 from hasys.node.recovery.plan import (
@@ -415,7 +415,9 @@ class _Diagnosis:
                 for group in pending
             )
             return
-        if situation.absent:
+        refusals = [get_prose(n, "message") for n in self._status.nodes if n.message_code == Code.CERTIFICATE_REFUSED]
+        refusals = [] if situation.takeover else refusals
+        if situation.absent and not refusals:
             plan.findings.append(
                 msg(
                     "recover.no_majority",
@@ -440,7 +442,7 @@ class _Diagnosis:
                     down.append(group)
         # With nothing down, the operator can only want the cluster to accept changes.
         if not plan.steps and (down or not (self._request.group or self._request.tried)):
-            if obstacle := self._explain_no_takeover():
+            if obstacle := join_texts("; ", refusals) or self._explain_no_takeover():
                 (plan.obstacles if down or not self._views else plan.findings).append(obstacle)
             else:
                 self._propose_takeover(down)

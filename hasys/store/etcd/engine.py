@@ -86,7 +86,12 @@ class EtcdEngine:
         self._progress = asyncio.Event()
         """Set and then replaced whenever an entry is applied or the leader changes."""
         self._peers = PeerMonitor(
-            config, callbacks.get_report, self._on_change, callbacks.on_report, callbacks.get_all_members
+            config,
+            callbacks.get_report,
+            self._on_change,
+            callbacks.on_report,
+            callbacks.get_all_members,
+            callbacks.accept_tunnel,
         )
         self.membership = EtcdMembership(config.name, config.store_members)
         self._on_members: Listeners[[]] = Listeners()

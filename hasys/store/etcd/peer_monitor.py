@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from hasys.config import Member, NodeConfig
 from hasys.model.timing import Timing
+from hasys.store.interfaces import TunnelAcceptor
 from hasys.store.log.connections import TlsContexts
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.state import OutgoingMessage
@@ -66,7 +67,9 @@ class PeerMonitor:
         on_change: Callable[[], None],
         on_report: Callable[[bytes], None] = lambda report: None,
         get_all_members: Callable[[], Sequence[Member]] = tuple,
+        accept_tunnel: TunnelAcceptor | None = None,
     ) -> None:
+        self._accept_tunnel = accept_tunnel
         self._on_report, self._get_all_members = on_report, get_all_members
         self._config, self._get_report, self._on_change = config, get_report, on_change
         self._members = config.store_members
@@ -99,6 +102,7 @@ class PeerMonitor:
             on_failure=on_failure,
             on_paths_change=self._on_change,
             get_all_members=self._get_all_members,
+            accept_tunnel=self._accept_tunnel,
             get_allowed_silence=lambda: get_timing().leader_fallback,
         )
         self.transport = transport = Transport(self._config, contexts, callbacks)

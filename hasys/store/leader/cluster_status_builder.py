@@ -223,8 +223,8 @@ class StatusBuilder:
         result.state, message, result.message_code = condition.state.value, condition.reason, condition.code
         if not info.seen.connected and not message:
             message = join_texts(": ", filter(None, (STORE_UNREACHABLE, info.seen.message)))
-        if not info.seen.connected and (certificate_error := self._engine.status().certificate_errors.get(name)):
-            message, result.message_code = concat(STORE_UNREACHABLE, ": ", certificate_error), ""
+        if not info.seen.connected and (refusal := _describe_refusal(name, self._engine.status())):
+            message, result.message_code = refusal, Code.CERTIFICATE_REFUSED
         if condition is NO_AGENT and info.seen.message:
             message = concat(message, ": ", info.seen.message)
         if condition.reason == NO_KEEP_ALIVE and self._has_store_outlived_guard(info, view):
@@ -251,6 +251,8 @@ class StatusBuilder:
             )
             message, result.message_code = message + partial_packet_loss_advice(unreachable), Code.PATH_FAULT
         message = message or (self._engine.status().message if name == self._name else "")
+        if not message and (warning := _clock_warning(self.metrics.get(name), self._name)):
+            message, result.message_code = warning, Code.CLOCK_DIFFERS
         if not message and (
             warning := _certificate_warning(name, node.status, protobuf_time_conversion.now().ToSeconds())
         ):
@@ -277,7 +279,9 @@ class StatusBuilder:
         """Add a member's state and message as far as they are known without a leader."""
         name, status, message = node.name, self._engine.status(), msg("node_status.no_leader", "there is no leader")
         node.state = NodeState.NOT_READY.value
-        if name == self._name and status.message:
+        if refusal := _describe_refusal(name, status):
+            message, node.message_code = refusal, Code.CERTIFICATE_REFUSED
+        elif name == self._name and status.message:
             message = status.message
         elif name == self._name:
             message, node.message_code = message + site_recovery_hint(self._engine, self._config), Code.NO_LEADER
@@ -427,6 +431,29 @@ def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation
     return by_group
 
 
+def _describe_refusal(node: str, status: EngineStatus) -> str:
+    cause = status.certificate_errors.get(node)
+    return (
+        msg("node_status.refusal", "{node} is running, but has no connection: {cause}", node=node, cause=cause)
+        if cause
+        else ""
+    )
+
+
+def _clock_warning(metrics: mpb.NodeFigures | None, leader: str) -> str:
+    """Return a warning if a node's date differs from the leader's, or "" otherwise. Either may be the wrong one."""
+    now = protobuf_time_conversion.now()
+    if metrics is None or not metrics.time.seconds or abs(metrics.time.seconds - now.seconds) < 86_400:
+        return ""
+    return msg(
+        "node_status.clock_differs",
+        "its clock reads {date}, but that of {leader} reads {leader_date}; set the clock that is wrong",
+        date=metrics.time.ToJsonString()[:10],
+        leader=leader,
+        leader_date=now.ToJsonString()[:10],
+    )
+
+
 def _certificate_warning(node: str, status: pb.NodeStatus, now: float) -> str:
     """Return a warning if the member's certificate expires soon, or "" otherwise."""
     expires_at = status.certificate_ends.ToSeconds()
@@ -435,8 +462,8 @@ def _certificate_warning(node: str, status: pb.NodeStatus, now: float) -> str:
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
     return msg(
         "node_status.renew_certificate",
-        "{en_phrase} expires on {date} and was not renewed automatically; run 'hasys cluster cert renew --member "
-        "{node}' on a server that has the CA key",
+        "{en_phrase} expires on {date} and was not renewed automatically; if the clocks are right, run 'hasys cluster "
+        "cert renew --member {node}' on a server that has the CA key",
         en_phrase=compat.CERTIFICATE,
         date=day,
         node=node,

@@ -34,7 +34,7 @@ from hasys.util.certificate_validity import (
     wrong_clock_message,
 )
 from hasys.util.files import signature
-from hasys.util.tls import NO_CHECK_TIME, NotANodeCertificate, cluster_protocol, node_name, peer_ca_id, tls_context
+from hasys.util.tls import NotANodeCertificate, cluster_protocol, node_name, peer_ca_id, tls_context
 from hasys.v1 import raft_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -55,19 +55,13 @@ KEEPALIVE_SECONDS = 1
 """Interval between TCP keep-alive probes."""
 MAX_UNSENT_BYTES = 64 * 1024
 PROTOCOL_VERSION = 1
-_VALIDITY_ERRORS = {
-    9: msg(
-        "store_transport.peer_certificate_not_yet_valid",
-        "the peer's certificate is not valid yet according to this node's clock",
-    ),
-    10: msg(
-        "store_transport.peer_certificate_expired", "the peer's certificate has expired according to this node's clock"
-    ),
-}
-"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED; see X509_STORE_CTX_get_error(3)."""
 _UNKNOWN_CA_ERRORS = (19, 20)
 """X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY."""
-_EXPIRED_ALERT = "SSLV3_ALERT_CERTIFICATE_EXPIRED"
+_CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
+UNEXPLAINED_REFUSAL = msg(
+    "store_transport.refused",
+    "it does not accept this node; compare the clocks of both, and see its log for the reason",
+)
 _CA_SERVER_NAME = re.compile(rb"([0-9a-f]{16})\.ca\.hasys")
 _LENGTH = struct.Struct(">I")
 _M = TypeVar("_M", pb.Hello, pb.Message, pb.Refusal)
@@ -95,6 +89,10 @@ class NotAMember(PeerRejected):
 
 class RetiredCa(PeerRejected):
     """The certificate of the member that dialed is from a CA that has been replaced."""
+
+
+class RevokedKeys(PeerRejected):
+    """The peer has a later key generation, so it refuses this member's certificate."""
 
 
 class LeftBehind(PeerRejected):
@@ -170,9 +168,7 @@ class TlsContexts:
         if ca in self.trusted_cas or (version := signature(file)) is None:
             return None
         if ca not in self._retired or self._retired[ca][0] != version:
-            context = tls_context(file, file, file, server=True)
-            context.verify_flags |= NO_CHECK_TIME
-            self._retired[ca] = version, context
+            self._retired[ca] = version, tls_context(file, file, file, server=True)
         return self._retired[ca][1]
 
     @classmethod
@@ -180,7 +176,7 @@ class TlsContexts:
         """Read the certificate files. Raises ``ConfigRefused``, which names the files."""
         files = (config.ca, config.certificate, config.key)
         current = cls.signature(config)
-        if current[0]:
+        if is_clock_behind(config.certificate):
             log.warning("%s", wrong_clock_message(config.certificate))
         try:
             server, client = tls_context(*files, server=True), tls_context(*files, server=False)
@@ -200,9 +196,8 @@ class TlsContexts:
 
     @staticmethod
     def signature(config: NodeConfig) -> tuple[object, ...]:
-        """Return a value that changes when one of the files is replaced or a clock that was behind is corrected."""
-        files = (config.ca, config.certificate, config.key)
-        return is_clock_behind(config.certificate), *map(signature, files)
+        """Return a value that changes when one of the files is replaced."""
+        return tuple(map(signature, (config.ca, config.certificate, config.key)))
 
     def reload_if_changed(self) -> None:
         """Load renewed files. If they are not usable yet, as during a renewal, keep the current contexts."""
@@ -220,31 +215,21 @@ class TlsContexts:
         self.own_ca, self.trusted_cas = reloaded.own_ca, reloaded.trusted_cas
 
 
-def certificate_validity_advice(error: Exception | None) -> str:
-    """Return advice if a connection failed because of a certificate's validity period or CA, or "" otherwise.
-
-    The error does not show whether the certificate or a clock is wrong.
-    """
-    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _VALIDITY_ERRORS:
-        return msg(
-            "store_transport.validity_advice",
-            "{cause}; renew the certificate, or correct the clock that is wrong",
-            cause=_VALIDITY_ERRORS[error.verify_code],
-        )
-    is_unknown = isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _UNKNOWN_CA_ERRORS
-    if is_unknown or isinstance(error, RetiredCa):
+def describe_refusal(error: Exception | None) -> str:
+    """Return why a peer that responds has no connection with this member, or "" if no certificate is the cause."""
+    is_unverified = isinstance(error, ssl.SSLCertVerificationError)
+    if isinstance(error, RetiredCa) or (is_unverified and getattr(error, "verify_code", 0) in _UNKNOWN_CA_ERRORS):
         return msg(
             "store_transport.other_ca",
             "the peer's certificate is from another CA; if a member was off while the CA was replaced, run 'hasys "
             "cluster cert renew --member NODE' on the server that replaced it",
         )
-    if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
-        return msg(
-            "store_transport.own_certificate_expired",
-            "this node's certificate has expired according to the peer's clock; renew the certificate, or "
-            "correct the clock that is wrong",
-        )
-    return ""
+    if isinstance(error, NotAMember | RevokedKeys):
+        return msg("store_transport.former_member", "it reports that this node was removed or replaced")
+    if is_unverified:
+        return msg("store_transport.peer_certificate_invalid", "its certificate was not issued by this cluster's CA")
+    is_alert = isinstance(error, ssl.SSLError) and _CERTIFICATE_ALERT.search(getattr(error, "reason", None) or "")
+    return UNEXPLAINED_REFUSAL if is_alert else ""
 
 
 def peer_name(transport: asyncio.BaseTransport) -> str:

@@ -11,9 +11,11 @@ from collections.abc import Callable, Coroutine, Set
 from weakref import WeakSet
 
 from hasys.api.join.certificate_channel import SERVER_NAME
+from hasys.model.certificate_names import TUNNEL_SERVER_NAME
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.portable import sockets
+from hasys.store.interfaces import TunnelAcceptor
 from hasys.store.log.connections import PeerRejected, Receiver, TlsContexts
 
 log = logging.getLogger(__name__)
@@ -44,16 +46,18 @@ class ConnectionAcceptor:
         new_receiver: Callable[[bool], Receiver],
         spawn: Callable[[Coroutine[object, object, None]], object],
         on_certificate_channel: Callable[[socket.socket, str], None] = lambda connection, source: connection.close(),
+        accept_tunnel: TunnelAcceptor | None = None,
     ) -> None:
         """``new_receiver`` creates the protocol for one connection. Its argument says that the CA is retired.
 
         ``spawn`` starts a task that ends with its owner. ``on_certificate_channel`` takes over the connections of
-        :mod:`hasys.api.join.certificate_channel`.
+        :mod:`hasys.api.join.certificate_channel`, and ``accept_tunnel`` those of :mod:`hasys.api.client.tunnel`.
         """
         self._tls = tls
         self._new_receiver = new_receiver
         self._spawn = spawn
         self._on_certificate_channel = on_certificate_channel
+        self._accept_tunnel = accept_tunnel
         self._sockets: list[socket.socket] = []
         self._unclaimed: set[socket.socket] = set()
         """Accepted sockets that no transport owns yet. Their tasks can be cancelled before they start."""
@@ -149,6 +153,10 @@ class ConnectionAcceptor:
             self._unclaimed.discard(connection)  # this task is now responsible for closing it
             if SERVER_NAME.encode() in (hello := await _peek_hello(connection)):
                 self._on_certificate_channel(connection, source)
+                return
+            if self._accept_tunnel is not None and TUNNEL_SERVER_NAME.encode() in hello:
+                self._tls.reload_if_changed()
+                await self._accept_tunnel(connection, self._tls.server)
                 return
             transport, _ = await loop.connect_accepted_socket(asyncio.Protocol, connection)
             self._connections.add(transport)

@@ -31,6 +31,8 @@ class PeerPath:
     """Set when the peer has just connected on this network, to dial it without waiting for the backoff."""
     last_error: str = ""
     """The last logged reason why the peer cannot be dialed."""
+    refusal: str = ""
+    """Why the last connection failed, if the peer responded and one end refused the other's certificate."""
 
 
 @dataclass(slots=True)
@@ -48,8 +50,13 @@ class Peer:
     """The level that the peer supports, from its last ``Hello``, or 0 if unknown."""
     survivor_generation: int = 0
     """The ID of the peer's generation if that has left this member behind, from its last ``Hello``, or 0."""
-    certificate_error: str = ""
-    """Why the peer is unreachable, if the cause is a certificate's validity period."""
+    hello_count: int = 0
+    """The number of ``Hello`` messages that the peer has sent, including those that were rejected."""
+
+    @property
+    def certificate_error(self) -> str:
+        """Why the peer has no connection although it responds, or "" if it is connected or silent."""
+        return next((path.refusal for path in self.paths if path.refusal), "")
 
     @property
     def is_reachable(self) -> bool:

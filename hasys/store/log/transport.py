@@ -20,7 +20,7 @@ from hasys.api.join.certificate_channel import ChannelServer
 from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
 from hasys.model import key_generation
-from hasys.store.interfaces import ServiceClaim
+from hasys.store.interfaces import ServiceClaim, TunnelAcceptor
 from hasys.store.log import connections
 from hasys.store.log.former_members import RetiredCaRefuser
 from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
@@ -43,6 +43,8 @@ BACKOFF_RESET_SECONDS = 2.0
 """The backoff is reset after a connection that lasted this long."""
 PATH_TIMEOUT_SECONDS = 1.5
 """A path is dialed again if nothing has been received on it for this long after a message was sent."""
+REFUSAL_SECONDS, REFUSAL_COUNT = 1.0, 6
+"""A peer refuses this member if it closes this many connections in a row, each within this time."""
 PATH_CHECK_SECONDS = 0.5
 TRUST_CHECK_SECONDS = 1.0
 PATH_STABLE_SECONDS = 2.0
@@ -76,6 +78,8 @@ class TransportCallbacks:
     """Called when a peer's log belongs to another cluster generation."""
     get_all_members: Callable[[], Sequence[Member]] = tuple
     """Returns all members, including those without a store. It is called from other threads."""
+    accept_tunnel: TunnelAcceptor | None = None
+    """Takes over a connection of the API tunnel. Without it, such a connection is refused."""
     get_allowed_silence: Callable[[], float] = lambda: 0.0
     """Returns the seconds for which the cluster's timing lets a peer be silent. No path is dialed again earlier."""
 
@@ -101,6 +105,7 @@ class Transport:
             lambda is_retired: connections.Receiver(refuser if is_retired else self),
             self._spawn,
             certificates.accept,
+            callbacks.accept_tunnel,
         )
 
     # ------------------------------------------------------------ lifecycle
@@ -199,10 +204,12 @@ class Transport:
         if generation > self._tls.key_generation:
             if self._config.policy:
                 self._callbacks.on_failure(NodeReplaced(key_generation.describe_replaced(self._config.name)))
-            raise connections.PeerRejected(f"{name} has a later key generation, so the keys of this node are revoked")
+            raise connections.RevokedKeys(f"{name} has a later key generation, so the keys of this node are revoked")
 
     def on_hello(self, receiver: connections.Receiver, hello: pb.Hello) -> int:
         """Validate a peer's ``Hello``, register its connection, and return the index of the connection's network."""
+        if receiver.name in self.peers:
+            self.peers[receiver.name].hello_count += 1
         if hello.protocol != connections.PROTOCOL_VERSION:
             raise connections.PeerRejected(
                 f"{receiver.name} uses protocol version {hello.protocol}, but this member uses "
@@ -220,6 +227,8 @@ class Transport:
         network = min(hello.network, len(peer.paths) - 1)
         superseded = [r for r in peer.receivers if r.network == network]
         peer.receivers.add(receiver)
+        for path in peer.paths:
+            path.refusal = ""
         peer.level = max_supported_cluster_level.highest_common_level([hello.level])
         self._redial_if_peer_restarted(peer, hello.process)
         if not peer.paths[network].is_open:
@@ -288,7 +297,7 @@ class Transport:
             return
         path = sender.paths[min(network, len(sender.paths) - 1)]
         path.received_at = asyncio.get_running_loop().time()
-        path.unanswered_since, sender.certificate_error = 0.0, ""
+        path.unanswered_since = 0.0
         self._callbacks.on_message(peer, message, network)
 
     def on_closed(self, receiver: connections.Receiver) -> None:
@@ -313,7 +322,7 @@ class Transport:
     # ------------------------------------------------------------ dialing
     async def _dial_loop(self, peer: Peer, network: int, path: PeerPath) -> None:
         """Keep one path connected, with exponential backoff between attempts."""
-        backoff = MIN_BACKOFF_SECONDS
+        backoff, closes, hello_count = MIN_BACKOFF_SECONDS, 0, peer.hello_count
         while True:
             path.redial.clear()
             sender = connections.Sender(
@@ -323,12 +332,21 @@ class Transport:
                 self.check_keys,
             )
             started = asyncio.get_running_loop().time()
-            error = await sender.closed if await self._dial(peer, path, sender) else None
+            has_responded = await self._dial(path, sender)
+            opened = asyncio.get_running_loop().time()
+            error = await sender.closed if has_responded else None
+            # A peer that refuses this member's certificate in TLS gives no reason. It closes the connection right
+            # after the handshake, and its own connections never get as far as a hello.
+            is_closed_at_once = has_responded and asyncio.get_running_loop().time() - opened < REFUSAL_SECONDS
+            is_unexplained = not isinstance(error, connections.PeerRejected) and hello_count == peer.hello_count
+            closes, hello_count = closes + 1 if is_closed_at_once and is_unexplained else 0, peer.hello_count
+            if has_responded:
+                suspicion = connections.UNEXPLAINED_REFUSAL if closes >= REFUSAL_COUNT and not peer.receivers else ""
+                path.refusal = connections.describe_refusal(error) or suspicion
             if isinstance(error, connections.NotAMember):
                 self._on_rejected_by_peer(peer, error)
             if isinstance(error, connections.LeftBehind):
                 self._callbacks.on_other_generation(peer.name, error.hello)
-            peer.certificate_error = connections.certificate_validity_advice(error) or peer.certificate_error
             self._on_path_closed(peer, path)
             if isinstance(error, connections.NotAMember):
                 await path.redial.wait()  # a peer that accepts this member again dials first
@@ -373,7 +391,7 @@ class Transport:
             generation_time=claim.generation_time,
         )
 
-    async def _dial(self, peer: Peer, path: PeerPath, sender: connections.Sender) -> bool:
+    async def _dial(self, path: PeerPath, sender: connections.Sender) -> bool:
         loop = asyncio.get_running_loop()
         try:
             path.sender = sender
@@ -385,7 +403,7 @@ class Transport:
                 )
         except (OSError, TimeoutError) as e:
             self._log_dial_error(path, e)
-            peer.certificate_error = connections.certificate_validity_advice(e)
+            path.refusal = connections.describe_refusal(e)
             sender.abort()
             return False
         return True

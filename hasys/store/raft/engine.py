@@ -400,6 +400,7 @@ class RaftEngine:
                 is_serving=core.competitors.is_serving,
                 on_other_generation=self._on_other_generation,
                 get_all_members=self._callbacks.get_all_members,
+                accept_tunnel=self._callbacks.accept_tunnel,
                 get_allowed_silence=lambda: self._timing.leader_fallback,
             ),
         )

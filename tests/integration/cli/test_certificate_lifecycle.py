@@ -212,6 +212,13 @@ def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back
     cluster.wait_until(
         lambda: has_message(cluster.run("status", "-o", "json").stdout, "store_transport.other_ca"), "advice"
     )
+    machines.use("n1")
+    cluster.wait_until(lambda: cluster.run("status", "-o", "json").stdout.count("CertificateRefused") == 2, "refusals")
+    told = cluster.run("status").output
+    assert "--member NODE" in " ".join(told.split())
+    assert not has_message(told, "headline.lost")
+    assert "hasys recover" not in " ".join(told.split())
+    machines.use("n2")
     cluster.run_ok("cert", "renew", "--member", "n1")
     machines.use("n1")
     cluster.wait_until_voter("n1")

@@ -35,7 +35,7 @@ from hasys.store.log.connections import TlsContexts
 from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.util.credentials import Credentials
-from hasys.util.tls import tls_context
+from hasys.util.tls import NO_CHECK_TIME, tls_context
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -125,10 +125,13 @@ class Members:
 
 
 def connects(client: Credentials, server: Credentials) -> bool:
-    """Return whether a handshake with all the checks of a consensus connection succeeds."""
+    """Return whether a handshake with all the checks of an API connection succeeds, including those of the dates."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    dialer = tls_context(client.ca, client.certificate, client.key, server=False).wrap_bio(down, up)
-    acceptor = tls_context(server.ca, server.certificate, server.key, server=True).wrap_bio(up, down, server_side=True)
+    dialing = tls_context(client.ca, client.certificate, client.key, server=False)
+    accepting = tls_context(server.ca, server.certificate, server.key, server=True)
+    for context in (dialing, accepting):
+        context.verify_flags = ssl.VerifyFlags(int(context.verify_flags) & ~int(NO_CHECK_TIME))
+    dialer, acceptor = dialing.wrap_bio(down, up), accepting.wrap_bio(up, down, server_side=True)
     try:
         for end in (dialer, acceptor, dialer):
             with suppress(ssl.SSLWantReadError):
@@ -437,6 +440,30 @@ def test_machine_of_a_retired_ca_has_no_effect_on_a_member(members: Members, cla
                 transport.check_keys = Mock()
                 await eventually(lambda: owner.disconnected.called)
             assert (present.mock_calls, member.peers["n2"].receivers, transport.rejected_by) == ([], set(), set())
+
+    asyncio.run(boot())
+
+
+def test_members_with_expired_certificates_connect(members: Members) -> None:
+    set_days_left(members.ca, -1, *members.root.glob("n?/n?/*.crt"))
+
+    async def boot() -> None:
+        async with consensus(members.configs["n1"], "n2") as (n1, _), consensus(members.configs["n2"], "n1") as (n2, _):
+            await eventually(lambda: n1.peers["n2"].receivers and n2.peers["n1"].receivers)
+
+    asyncio.run(boot())
+
+
+def test_earlier_version_that_refuses_a_date_is_known_to_run_until_it_stops(members: Members) -> None:
+    set_days_left(members.ca, -1, members.files("n1").certificate)
+
+    async def boot() -> None:
+        async with consensus(members.configs["n1"], "n2") as (n1, _):
+            async with consensus(members.configs["n2"], "n1") as (n2, _):
+                for context in (n2._tls.server, n2._tls.client):
+                    context.verify_flags = ssl.VERIFY_DEFAULT
+                await eventually(lambda: has_message(n1.peers["n2"].certificate_error, "store_transport.refused"))
+            await eventually(lambda: not n1.peers["n2"].certificate_error)
 
     asyncio.run(boot())
 

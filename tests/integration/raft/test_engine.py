@@ -331,8 +331,8 @@ async def test_certificate_from_foreign_ca_is_refused(cluster: Cluster) -> None:
 
 
 @proves("T16")
-async def test_expired_certificate_is_refused(cluster: Cluster) -> None:
-    await assert_rejected(cluster, b"x", client_tls_context(cluster, cluster.ca, "n2", valid_days=-1))
+async def test_expired_certificate_of_a_former_member_is_refused(cluster: Cluster) -> None:
+    await assert_rejected(cluster, b"x", client_tls_context(cluster, cluster.ca, "n9", valid_days=-1))
 
 
 @proves("T16")

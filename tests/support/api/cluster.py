@@ -13,7 +13,7 @@ from hasys.api.client import Client, Context
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.server import ApiServer
-from hasys.config import Member
+from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
@@ -38,6 +38,7 @@ class TestMember:
     __test__ = False
     server: ApiServer
     engine: MemoryEngine
+    config: NodeConfig
     task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -94,7 +95,7 @@ async def running_cluster(directory: Path, names: tuple[str, ...] = NAMES) -> As
     authority = CertificateAuthority(directory)
     addresses = [f"127.0.0.{number + 1}" for number in range(len(names))]
     specs = tuple(
-        Member(name, "Voter", (address, second_address(address)), api_port=free_port())
+        Member(name, "Voter", (address, second_address(address)), api_port=free_port(), raft_port=free_port())
         for name, address in zip(names, addresses, strict=True)
     )
     machine = ClusterStateMachine()
@@ -106,7 +107,8 @@ async def running_cluster(directory: Path, names: tuple[str, ...] = NAMES) -> As
         engine.share_log(shared)
         engine.elect(names[0])
         config = node_config(directory, spec.name, specs, authority.issue(spec.name, "node"))
-        members[spec.name] = TestMember(ApiServer(config, engine, machine, hub, partial(_fill_status, engine)), engine)
+        server = ApiServer(config, engine, machine, hub, partial(_fill_status, engine))
+        members[spec.name] = TestMember(server, engine, config)
     cluster = Cluster(authority, machine, hub, members, specs)
     seed(shared, machine, tuple(replace(m, addresses=(*m.addresses, f"10.77.0.{i}")) for i, m in enumerate(specs, 1)))
     async with cluster.stack:

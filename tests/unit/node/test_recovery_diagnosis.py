@@ -289,6 +289,15 @@ def test_safest_step_is_chosen(name: str) -> None:
     assert summarize(diagnosis.diagnose(situation, request)) == expected
 
 
+def test_member_that_refuses_the_certificate_is_not_said_to_be_off() -> None:
+    situation = alone(takeover=None, error="n1 still responds; power it off")
+    assert situation.status is not None
+    situation.status.nodes.add(name="n1", state="NotReady", message="n1 refuses", message_code="CertificateRefused")
+    plan = diagnosis.diagnose(situation, ALL)
+    assert (plan.steps, plan.obstacles) == ([], ["n1 refuses"])
+    assert not has_message(" ".join(plan.findings), "recover.no_majority")
+
+
 def test_held_instance_is_found_and_its_node_is_asked_to_skip_the_quarantine(monkeypatch: pytest.MonkeyPatch) -> None:
     status, error = cluster("Running").status, "no space"
     assert status is not None

@@ -54,15 +54,42 @@ time_t time(time_t *out) {
     return now.tv_sec;
 }
 """
+DEADLINES = r"""
+#include <linux/futex.h>
+#include <pthread.h>
+#include <stdarg.h>
+static const struct timespec *back(const struct timespec *t, struct timespec *own) {
+    if (!t || t->tv_sec < 100000000 || t->tv_sec > 100000000000) return t;
+    *own = *t; own->tv_sec -= offset();
+    return own;
+}
+long syscall(long number, ...) {
+    static long (*real)(long, ...);
+    long a[6]; struct timespec own; va_list list;
+    if (!real) real = dlsym(RTLD_NEXT, "syscall");
+    va_start(list, number);
+    for (int i = 0; i < 6; i++) a[i] = va_arg(list, long);
+    va_end(list);
+    if (number == SYS_futex && (a[1] & FUTEX_CLOCK_REALTIME)) a[3] = (long)back((void *)a[3], &own);
+    return real(number, a[0], a[1], a[2], a[3], a[4], a[5]);
+}
+int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct timespec *t) {
+    static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
+    struct timespec own;
+    if (!real) real = dlsym(RTLD_NEXT, "pthread_cond_timedwait");
+    return real(c, m, back(t, &own));
+}
+"""
+"""Takes the offset out of absolute timeouts again, which the kernel compares with the true clock."""
 
 
-def build_clock_library(directory: Path) -> Path | None:
+def build_clock_library(directory: Path, *, with_deadlines: bool = False) -> Path | None:
     """Compile the library and return its path, or ``None`` if there is no C compiler."""
     compiler = shutil.which("cc")
     if compiler is None:
         return None
     source, library = directory / "clock.c", directory / "clock.so"
-    source.write_text(SOURCE)
+    source.write_text(SOURCE + DEADLINES if with_deadlines else SOURCE)
     subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
     return library
 

@@ -1,0 +1,143 @@
+"""The store's end of the API tunnel (:mod:`hasys.api.client.tunnel`).
+
+It ends the TLS connection and relays the bytes to a private gRPC server without TLS. Each relay connects from a socket
+with a random name, by which a call is matched with the certificate of its tunnel.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import secrets
+import socket
+import ssl
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+import grpc
+
+from hasys.api.client.caller_certificate_identity import ADMIN, NODE
+from hasys.api.client.tls import TlsIdentity
+from hasys.api.client.tunnel import (
+    DATES_ACCEPTED,
+    DATES_REFUSED,
+    HANDSHAKE_SECONDS,
+    Stream,
+    has_date_problem,
+    peer_certificate,
+    relay,
+)
+from hasys.api.server.client_certificates import TrustedIssuers
+from hasys.config import NodeConfig
+from hasys.model.certificate_names import FIXED
+from hasys.model.errors import HasysError
+from hasys.portable import IS_WINDOWS, sockets
+from hasys.util.certificate_validity import LIFETIME_POLICY, read_attribute
+from hasys.util.tls import peer_role
+
+MAX_PER_CERTIFICATE = 64
+"""The number of tunnels that one caller may have. Further ones are closed."""
+_SHORT_NAMES = {"organizationName": "O", "organizationalUnitName": "OU", "commonName": "CN"}
+
+AuthContext = Mapping[str, tuple[bytes]]
+
+
+class TunnelServer:
+    """Admits members, and this server's own administrator, whatever the date. Each call is still authorized."""
+
+    def __init__(
+        self, config: NodeConfig, issuers: TrustedIssuers, create_server: Callable[[], grpc.aio.Server]
+    ) -> None:
+        self._config, self._issuers, self._create_server = config, issuers, create_server
+        self._identity = TlsIdentity(config.ca, config.certificate, config.key)
+        self._server: grpc.aio.Server | None = None
+        self._socket_name = ""
+        self._lock = asyncio.Lock()
+        self._relays: dict[asyncio.Task[None], bytes] = {}
+        """The task of each tunnel, with the caller's certificate."""
+        self._callers: dict[str, AuthContext] = {}
+
+    def auth_context(self, context: Any) -> AuthContext:
+        """Return the caller's certificate in the form of gRPC's ``auth_context``. It is empty for a stranger."""
+        return self._callers.get(context.peer(), {})
+
+    async def accept(self, connection: socket.socket, tls: ssl.SSLContext) -> None:
+        """Take over a connection, and return after its handshake. Raise ``OSError`` if the caller is refused."""
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
+        transport, protocol = await loop.connect_accepted_socket(
+            lambda: asyncio.StreamReaderProtocol(reader), connection, ssl=tls, ssl_handshake_timeout=HANDSHAKE_SECONDS
+        )
+        writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+        try:
+            pem = self._admit(writer)
+        except (OSError, HasysError) as error:
+            transport.abort()
+            raise ConnectionError(str(error)) from None
+        subject = _format_subject(writer.get_extra_info("peercert"))
+        writer.write(DATES_REFUSED if has_date_problem(self._identity, pem) else DATES_ACCEPTED)
+        task = loop.create_task(self._serve((reader, writer), {"x509_subject": (subject,), "x509_pem_cert": (pem,)}))
+        self._relays[task] = pem
+        task.add_done_callback(self._relays.pop)
+        task.add_done_callback(lambda _: transport.abort())
+
+    async def stop(self, grace: float) -> None:
+        """End all tunnels. The next one starts the private server again."""
+        async with self._lock:
+            server, self._server = self._server, None
+            if server is not None:
+                await server.stop(grace)
+            for task in self._relays:
+                task.cancel()
+        await asyncio.gather(*self._relays, return_exceptions=True)
+
+    def _admit(self, writer: asyncio.StreamWriter) -> bytes:
+        """Return the caller's certificate, or raise the reason to refuse it."""
+        pem, role = peer_certificate(writer), peer_role(writer.get_extra_info("peercert"))
+        self._issuers.check(pem)  # The CA may have been retired during the handshake.
+        if IS_WINDOWS:
+            raise ConnectionError("Windows has no API tunnel")
+        if role != NODE and not (role == ADMIN and self._is_own_administrator(pem, writer)):
+            raise ConnectionError("the API tunnel is only for members and for this server's own administrator")
+        if list(self._relays.values()).count(pem) >= MAX_PER_CERTIFICATE:
+            raise ConnectionError("too many API tunnels")
+        return pem
+
+    def _is_own_administrator(self, pem: bytes, writer: asyncio.StreamWriter) -> bool:
+        """A copy of this certificate on another machine, and one with a fixed lifetime, must end on their date."""
+        source = writer.get_extra_info("peername")[0]
+        if source != writer.get_extra_info("sockname")[0] and not ipaddress.ip_address(source).is_loopback:
+            return False
+        file = self._config.path.parent.parent / "client" / "client.crt"
+        return file.read_bytes().split() == pem.split() and read_attribute(file, LIFETIME_POLICY) != FIXED
+
+    async def _serve(self, remote: Stream, caller: AuthContext) -> None:
+        name = f"hasys-caller-{secrets.token_hex(16)}"
+        with suppress(OSError), sockets.bind_abstract(name) as local:
+            async with asyncio.timeout(HANDSHAKE_SECONDS):
+                if not (first := await remote[0].read(1)):  # A probe sends nothing.
+                    return
+            await self._start_server()
+            local.connect(f"\0{self._socket_name}")
+            self._callers[f"unix-abstract:{name}"] = caller
+            try:
+                await relay(remote, local, first)
+            finally:  # This precedes the close, after which another process could bind the name.
+                del self._callers[f"unix-abstract:{name}"]
+
+    async def _start_server(self) -> None:
+        async with self._lock:
+            if self._server is None:
+                server, name = self._create_server(), f"hasys-api-{secrets.token_hex(16)}"
+                server.add_insecure_port(f"unix-abstract:{name}")
+                await server.start()
+                self._server, self._socket_name = server, name
+
+
+def _format_subject(certificate: Mapping[str, Any]) -> bytes:
+    """Return the subject of a certificate from ``getpeercert`` in the form of RFC 2253, with every byte escaped."""
+
+    def format_attribute(key: str, value: str) -> str:
+        return f"{_SHORT_NAMES.get(key, key)}=" + "".join(f"\\{byte:02X}" for byte in value.encode())
+
+    return ",".join("+".join(format_attribute(*pair) for pair in part) for part in certificate["subject"]).encode()
