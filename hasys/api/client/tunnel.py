@@ -203,7 +203,7 @@ def _find_member(certificate: Path, ca: Path) -> NodeConfig | None:
     """Return the member of a server's own administrator, whose directory ``client`` is next to the member's."""
     directory = certificate.parent
     for path in sorted(directory.parent.glob("*/node.yaml")) if directory.name == "client" else ():
-        with suppress(HasysError):
+        with suppress(HasysError, OSError):
             if is_same_cluster((config := load(path)).ca, ca):
                 return config
     return None

@@ -227,7 +227,7 @@ class ApiServer:
                 task.cancel()
             self._end_watches(msg("api.shutting_down", "the server is shutting down"))
             await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
-            await self.tunnel.stop(STOP_GRACE_SECONDS)
+            await self.tunnel.close(STOP_GRACE_SECONDS)
             await self._forwarder.close()
 
     async def _listen_on_new_addresses(self, servers: dict[str, grpc.aio.Server]) -> None:

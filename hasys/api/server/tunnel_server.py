@@ -53,6 +53,7 @@ class TunnelServer:
         self._identity = TlsIdentity(config.ca, config.certificate, config.key)
         self._server: grpc.aio.Server | None = None
         self._socket_name = ""
+        self._is_closed = False
         self._lock = asyncio.Lock()
         self._relays: dict[asyncio.Task[None], bytes] = {}
         """The task of each tunnel, with the caller's certificate."""
@@ -65,12 +66,13 @@ class TunnelServer:
     async def accept(self, connection: socket.socket, tls: ssl.SSLContext) -> None:
         """Take over a connection, and return after its handshake. Raise ``OSError`` if the caller is refused."""
         loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
+        is_local = _is_from_this_machine(connection)
         transport, protocol = await loop.connect_accepted_socket(
             lambda: asyncio.StreamReaderProtocol(reader), connection, ssl=tls, ssl_handshake_timeout=HANDSHAKE_SECONDS
         )
         writer = asyncio.StreamWriter(transport, protocol, reader, loop)
         try:
-            pem = self._admit(writer)
+            pem = self._admit(writer, is_local=is_local)
         except (OSError, HasysError) as error:
             transport.abort()
             raise ConnectionError(str(error)) from None
@@ -80,6 +82,11 @@ class TunnelServer:
         self._relays[task] = pem
         task.add_done_callback(self._relays.pop)
         task.add_done_callback(lambda _: transport.abort())
+
+    async def close(self, grace: float) -> None:
+        """End all tunnels, and refuse further ones."""
+        self._is_closed = True
+        await self.stop(grace)
 
     async def stop(self, grace: float) -> None:
         """End all tunnels. The next one starts the private server again."""
@@ -91,23 +98,20 @@ class TunnelServer:
                 task.cancel()
         await asyncio.gather(*self._relays, return_exceptions=True)
 
-    def _admit(self, writer: asyncio.StreamWriter) -> bytes:
+    def _admit(self, writer: asyncio.StreamWriter, *, is_local: bool) -> bytes:
         """Return the caller's certificate, or raise the reason to refuse it."""
         pem, role = peer_certificate(writer), peer_role(writer.get_extra_info("peercert"))
         self._issuers.check(pem)  # The CA may have been retired during the handshake.
-        if IS_WINDOWS:
-            raise ConnectionError("Windows has no API tunnel")
-        if role != NODE and not (role == ADMIN and self._is_own_administrator(pem, writer)):
+        if IS_WINDOWS or self._is_closed:
+            raise ConnectionError("this store has no API tunnel")
+        if role != NODE and not (role == ADMIN and is_local and self._is_own_administrator(pem)):
             raise ConnectionError("the API tunnel is only for members and for this server's own administrator")
         if list(self._relays.values()).count(pem) >= MAX_PER_CERTIFICATE:
             raise ConnectionError("too many API tunnels")
         return pem
 
-    def _is_own_administrator(self, pem: bytes, writer: asyncio.StreamWriter) -> bool:
-        """A copy of this certificate on another machine, and one with a fixed lifetime, must end on their date."""
-        source = writer.get_extra_info("peername")[0]
-        if source != writer.get_extra_info("sockname")[0] and not ipaddress.ip_address(source).is_loopback:
-            return False
+    def _is_own_administrator(self, pem: bytes) -> bool:
+        """A certificate with a fixed lifetime must end on its date, wherever it is installed."""
         file = self._config.path.parent.parent / "client" / "client.crt"
         return file.read_bytes().split() == pem.split() and read_attribute(file, LIFETIME_POLICY) != FIXED
 
@@ -132,6 +136,13 @@ class TunnelServer:
                 server.add_insecure_port(f"unix-abstract:{name}")
                 await server.start()
                 self._server, self._socket_name = server, name
+
+
+def _is_from_this_machine(connection: socket.socket) -> bool:
+    with suppress(OSError):  # The handshake reports that the connection has ended.
+        source = connection.getpeername()[0]
+        return source == connection.getsockname()[0] or ipaddress.ip_address(source).is_loopback
+    return False
 
 
 def _format_subject(certificate: Mapping[str, Any]) -> bytes:

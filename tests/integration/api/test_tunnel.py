@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator
@@ -159,12 +160,7 @@ async def test_own_administrator_is_refused_from_another_machine(
 ) -> None:
     files = cluster.authority.issue("admin", "admin", lifetime=EXPIRED)
     install_as_own_administrator(cluster, files)
-    get_info = asyncio.StreamWriter.get_extra_info
-    monkeypatch.setattr(
-        asyncio.StreamWriter,
-        "get_extra_info",
-        lambda writer, name: ("192.0.2.1", 1) if name == "peername" else get_info(writer, name),
-    )
+    monkeypatch.setattr(socket.socket, "getpeername", lambda _: ("192.0.2.1", 1))
     assert await call_through_tunnel(cluster, files) is grpc.StatusCode.UNAVAILABLE
 
 
