@@ -64,6 +64,7 @@ from hasys.store.peer_replacement import peer_replacement_hint
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 _NO_FACTS = NodeFacts(since_contact=0.0)
