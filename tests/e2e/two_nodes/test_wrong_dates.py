@@ -12,6 +12,7 @@ from tests.support.lab.environment import GROUP, MANIFEST, lab_or_skip
 from tests.support.lab.faults import clocks
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.router import GATEWAY_OPTIONS, Router
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600), proves("row-24")]
 
@@ -30,7 +31,7 @@ def test_server_with_a_wrong_date_stands_by_and_serves(years: int) -> None:
         def run(*argv: str) -> str:
             return cluster.on_node("n1", *argv).stdout
 
-        until(lambda: "ClockDiffers" in run("status", "-o", "json"), 120, "the status to name the clock", every=1)
+        until(lambda: has_message(run("status", "-o", "json"), "node_status.clock_differs"), 120, "a warning", every=1)
         (manifest := lab.record.data / "web.yaml").write_text(MANIFEST)
         assert cluster.on_node("n1", "apply", "-f", str(manifest)).returncode == 0
 

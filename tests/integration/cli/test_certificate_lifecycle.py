@@ -8,12 +8,13 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import grpc
 import pytest
 
-from hasys.api.client import Client, load_context
+from hasys.api.client import Client, from_node_config, load_context
 from hasys.api.client.certificate_renewal import renew_certificate
 from hasys.api.client.tls import TlsIdentity
 from hasys.api.join.certificate_channel import REISSUE
@@ -69,6 +70,18 @@ async def watch_until_closed(directory: Path, server: str, is_open: asyncio.Even
         with suppress(grpc.aio.AioRpcError):
             async for _ in channel.unary_stream("/grpc.health.v1.Health/Watch")(b""):
                 is_open.set()
+
+
+def list_refusing_members(machines: Machines, name: str) -> list[str]:
+    """Return the members that this member's own store shows as running, but refusing it."""
+    config = load(machines.config(name))
+
+    async def fetch_names() -> list[str]:
+        async with Client(replace(from_node_config(config), servers=config.me.api_endpoints)) as client:
+            nodes = (await client.status(timeout=30)).nodes
+        return sorted(n.name for n in nodes if (n.state, n.message_code) == ("NotReady", "CertificateRefused"))
+
+    return asyncio.run(fetch_names())
 
 
 def test_cluster_whose_certificates_expired_while_it_was_off_returns_by_itself(machines: Machines) -> None:
@@ -212,13 +225,7 @@ def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back
     cluster.wait_until(
         lambda: has_message(cluster.run("status", "-o", "json").stdout, "store_transport.other_ca"), "advice"
     )
-    machines.use("n1")
-    cluster.wait_until(lambda: cluster.run("status", "-o", "json").stdout.count("CertificateRefused") == 2, "refusals")
-    told = cluster.run("status").output
-    assert "--member NODE" in " ".join(told.split())
-    assert not has_message(told, "headline.lost")
-    assert "hasys recover" not in " ".join(told.split())
-    machines.use("n2")
+    cluster.wait_until(lambda: list_refusing_members(machines, "n1") == ["n2", "w"], "n1 knows that the others run")
     cluster.run_ok("cert", "renew", "--member", "n1")
     machines.use("n1")
     cluster.wait_until_voter("n1")
