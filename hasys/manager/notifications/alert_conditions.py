@@ -282,8 +282,8 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
             cluster.error or msg("alert.no_server_responds", "no server responds"),
         )
     if outages.has_survivor:  # A group that is down has a critical alert of its own.
-        text = describe_cluster_contact(cluster)
-        return Condition(manager_event_reasons.MAJORITY_LOST, text, severity=Severity.WARNING)
+        severity = Severity.WARNING if _find_silent_members(cluster) else None  # If both respond, both may serve.
+        return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster_contact(cluster), severity=severity)
     moved = list(filter(outages.has_failed_over, outages.groups))
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP and name not in moved]
     lost = _find_silent_members(cluster)
