@@ -262,10 +262,12 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
             msg("alert.groups_still_down", "groups still down: {names}", names=_format_names(down)) if down else ""
         )
         if current == manager_event_reasons.MAJORITY_LOST:
+            nodes = cluster.state.nodes()
+            are_both_up = len(nodes) == 2 and all(node.state != NodeState.LOST for node in nodes)
             return Condition(
                 manager_event_reasons.MAJORITY_RESTORED,
                 msg("alert.pair_restored", "both nodes of cluster {cluster} are up again", cluster=cluster.name)
-                if outages.is_pair and len(cluster.state.nodes()) == 2
+                if outages.is_pair and are_both_up
                 else msg("alert.majority_restored", "cluster {cluster} has a majority again", cluster=cluster.name),
                 still_down,
             )
