@@ -225,9 +225,9 @@ def _intervals_from_events(
             began = _failure_start(events, time) if event.reason in FAILURE_REASONS and current.serving else time
             if event.reason == INTERRUPTED:  # A commit wait is recorded only after it has lasted for a while.
                 began -= event.duration.ToMicroseconds()
-            switch(
-                began, serving=False, cause=get_prose(event, "cause"), planned=_is_user_action(event), reported=reported
-            )
+            # An agent records a stop only if it was requested.
+            is_planned = _is_user_action(event) or (event.reason == "GroupStopped" and event.actor.startswith("agent/"))
+            switch(began, serving=False, cause=get_prose(event, "cause"), planned=is_planned, reported=reported)
     return [*result, current]
 
 

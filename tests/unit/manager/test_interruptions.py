@@ -169,6 +169,11 @@ def test_failed_group_is_down_until_it_runs_despite_retries() -> None:
     assert summarize(availability([*RUNNING, *retries])) == [(100, 201, "web-app: exit status 1", False)]
 
 
+def test_stop_that_a_survivor_has_recorded_is_planned() -> None:
+    stopped = [web_event("GroupStopped", 100, cause="on request", actor="agent/n1"), web_event("GroupRunning", 130)]
+    assert summarize(availability([*RUNNING, *stopped])) == [(100, 30, "on request", True)]
+
+
 def test_requested_stop_is_planned_until_next_start_fails() -> None:
     stopped = [
         web_event("GroupUnassigned", 100, 2, cause="stopped by kim", actor="kim"),
