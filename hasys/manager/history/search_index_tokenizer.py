@@ -54,9 +54,11 @@ class SearchQuery:
 def event_index_terms(cluster: str, event: pb.Event) -> list[str]:
     """Return the distinct terms under which an event is indexed."""
     regarding = event.regarding
+    # A leader of 0.4.0 replaces the node of a reported event with the reporter.
+    node = regarding.name if regarding.kind == "Node" else event.node
     field_terms = [
         field_term("cluster", cluster), field_term("reason", event.reason), field_term("grade", event.type),
-        field_term("node", event.node),
+        field_term("node", node),
         field_term("group", event_group(event)), field_term("seen", f"{cluster}/{visibility_scope(event)}"),
         field_term("person", event.actor), field_term("person", event.actor.partition(" via ")[0]),
     ]  # fmt: skip
