@@ -150,6 +150,7 @@ def events(
     else:
         query = _EventQuery(group, Selection(parse_targets(what), group) if what else None, event_filter)
     query = replace(query, hides_internal=not show_all and output != "json")
+    query = replace(query, hides_unnamed=bool(event_filter.after) and not follow)
     limit = _MAX_EVENTS if follow and query.event_filter.after else limit
     run_with_client(
         lambda cluster: _show_events(cluster, query, follow, limit, output, make_time_formatter(exact=exact))
@@ -198,13 +199,15 @@ class _EventQuery:
     event_filter: api.EventFilter = field(default_factory=api.EventFilter)
     """The filter that is sent to the server. It is also applied here, because an older leader ignores it."""
     hides_internal: bool = False
+    hides_unnamed: bool = False
+    """Scripts pass the name of the last event to ``--after``, and an event has none until a leader commits it."""
 
     @cached_property
     def _predicate(self) -> Callable[[pb.Object], bool]:
         return compile_filter(self.event_filter)
 
     def matches(self, event: pb.Event) -> bool:
-        if is_internal(event) and self.hides_internal:
+        if (is_internal(event) and self.hides_internal) or (self.hides_unnamed and not event.metadata.name):
             return False
         return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
