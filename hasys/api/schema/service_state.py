@@ -9,6 +9,8 @@ from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import api_pb2 as api
 
+TAKEOVER_SECONDS = 60
+"""A takeover that needs longer than this may be waiting for something that only an operator can end."""
 _NOT_RECOVERABLE = (
     ReasonKind.LAST_NODE_MODE_ENDING,
     ReasonKind.NOT_RELEASED,
@@ -44,8 +46,13 @@ def is_down(group: api.GroupView) -> bool:
 
 
 def is_start_pending(group: api.GroupView) -> bool:
-    """Return whether a node without a leader will start the group by itself in a few seconds."""
+    """Return whether a node without a leader will start the group by itself after ``starts_in``."""
     return group.typed_reason.kind == ReasonKind.START_PENDING
+
+
+def is_start_imminent(group: api.GroupView) -> bool:
+    """Return whether a pending start is so near that an operator should wait for it."""
+    return is_start_pending(group) and group.starts_in.seconds < TAKEOVER_SECONDS
 
 
 def is_failing_over(group: api.GroupView) -> bool:
@@ -72,7 +79,7 @@ def needs_recovery(group: api.GroupView, status: api.StatusResponse) -> bool:
         or (node.message_code == Code.CUT_OFF and set(node.network_faults.values()) == {"LINK"})
         for node in status.nodes
     )
-    return bool(list_lost_nodes(status)) and not is_excluded and not any(map(is_start_pending, status.groups))
+    return bool(list_lost_nodes(status)) and not is_excluded and not any(map(is_start_imminent, status.groups))
 
 
 def is_lone_survivor(status: api.StatusResponse) -> bool:

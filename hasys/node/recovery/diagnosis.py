@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.reasons import group_reason
-from hasys.api.schema.service_state import is_failing_over
+from hasys.api.schema.service_state import TAKEOVER_SECONDS, is_failing_over, is_start_imminent, is_start_pending
 from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
 from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -43,8 +43,6 @@ _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 _APPLY_RECORD_PREFIX = "unfinished-apply."
 _MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
 """Continuing a rolling update would reboot servers, and replacing the CA needs every member."""
-_TAKEOVER_SECONDS = 60
-"""A group that is still starting this long after the failure may be waiting for something that only a step ends."""
 
 
 def diagnose(situation: Situation, request: Request) -> Plan:
@@ -459,9 +457,11 @@ class _Diagnosis:
 
     def _continues_by_itself(self, group: api.GroupView) -> bool:
         """Return whether an automatic takeover, or the pause of the writes, is about to end."""
-        is_recent = self._status.cluster.time.seconds - group.failover.time.seconds < _TAKEOVER_SECONDS
+        if is_start_pending(group):
+            return is_start_imminent(group)
+        is_recent = self._status.cluster.time.seconds - group.failover.time.seconds < TAKEOVER_SECONDS
         is_starting = is_failing_over(group) and is_recent
-        return is_starting or group_reason(group).kind in (ReasonKind.START_PENDING, ReasonKind.WRITES_PAUSED)
+        return is_starting or group_reason(group).kind == ReasonKind.WRITES_PAUSED
 
     def _explain_no_takeover(self) -> str:
         situation = self._situation

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from hasys.api.schema.kinds import wrap
+from hasys.api.schema.service_state import needs_recovery
 from hasys.cli.menu.repairs import Situation, find_repairs
 from hasys.cli.top.cluster_state import ClusterSnapshot, build_rows, format_headline
 from hasys.model.errors import Unavailable
@@ -146,6 +147,15 @@ def _situation(view: api.StatusResponse) -> plan.Situation:
     serving = {group.name: group.held_by for group in view.groups if group.held_by}
     takeover = plan.Takeover(plan.Action.CONTINUE_ALONE)
     return plan.Situation(view, node="n1", absent=["n2"], serving=serving, takeover=takeover)
+
+
+@pytest.mark.parametrize(("seconds", "is_offered"), [(59, False), (60, True)])
+def test_distant_start_does_not_hold_back_a_recovery(seconds: int, is_offered: bool) -> None:
+    view = waiting(ReasonKind.START_PENDING)
+    view.groups[0].starts_in.FromSeconds(seconds)
+    blocked = view.groups.add(name="erp", phase="Blocked")
+    assert needs_recovery(blocked, view) == is_offered
+    assert bool(diagnose(_situation(view), plan.Request()).steps) == is_offered
 
 
 def test_recover_waits_for_a_takeover_and_then_says_what_it_gains() -> None:
