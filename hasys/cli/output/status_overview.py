@@ -202,6 +202,7 @@ def _list_part_problems(group: api.GroupView, status: api.StatusResponse, lost: 
             _without_lost_replicas(resource, lost),
             *describe_configuration_problems(database_argument(group, resource), resource.database),
             *map(describe_verification, resource.copies),
+            *_describe_stalled_archiver(resource.database),
         ]
         if any(facts) or state == "Failed" or (state != "Running" and is_serving(group)):
             message = join_texts("; ", filter(None, facts))
@@ -209,6 +210,14 @@ def _list_part_problems(group: api.GroupView, status: api.StatusResponse, lost: 
     for monitor in group.monitors:
         if monitor.state not in _NORMAL_MONITOR_STATES and monitor.node not in lost:
             yield _describe_part(f"Monitor/{monitor.name}", monitor.state, monitor.node, get_prose(monitor, "message"))
+
+
+def _describe_stalled_archiver(database: api.DatabaseView) -> Iterator[str]:
+    for replica in database.replicas:
+        if replica.state == "Primary" and (state := replica.details.archiver.state) == "Stalled":
+            yield msg(
+                "database_status.archive", "WAL archive on {node}: {state}", node=replica.node, state=translate(state)
+            )
 
 
 def _describe_part(name: str, state: str, node: str, message: str) -> str:

@@ -67,6 +67,14 @@ def test_other_commands_agree_after_a_failover(hasys: Run, cluster: FakeCluster)
     assert not [word for word in INTERNALS if word in check.stdout + doctor + headline]
 
 
+@pytest.mark.parametrize("state", ["Working", "Stalled"])
+def test_status_mentions_only_a_stalled_archiver(hasys: Run, cluster: FakeCluster, state: str) -> None:
+    cluster.view = view = healthy_pair()
+    resource = view.groups[0].resources.add(kind="PostgreSQL", name="pg", node="n1", state="Running")
+    resource.database.replicas.add(node="n1", state="Primary").details.archiver.state = state
+    assert has_message(hasys("status").stdout, "database_status.archive", node="n1") == (state == "Stalled")
+
+
 def test_pending_takeover_has_a_time_and_no_advice(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = view = waiting(ReasonKind.START_PENDING)
     output, check = hasys("status").stdout, hasys("check").stdout
