@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.service_state import (
     has_blocked_writes,
@@ -32,6 +33,7 @@ def list_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) ->
 def describe_situation(status: api.StatusResponse, time_formatter: TimeFormatter) -> Iterator[str]:
     """Yield the headlines without any advice."""
     yield from _describe_lost_nodes(status, time_formatter)
+    yield from (get_prose(node, "message") for node in status.nodes if node.message_code == Code.CERTIFICATE_REFUSED)
     down = [group for group in status.groups if is_down(group)]
     if blocked := [group for group in down if has_blocked_writes(group)]:
         yield msg("headline.writes_wait", "Writes to {names} are waiting.", names=_format_names(blocked))

@@ -109,6 +109,8 @@ def _list_node_notes(status: api.StatusResponse) -> Iterator[tuple[str, str]]:
         yield node.name, tables.format_maintenance(node)
         if node.HasField("guard") and not node.guard.armed and node.state != "Lost":
             yield node.name, tables.GUARD_NOT_ARMED
+        if node.message_code == Code.CERTIFICATE_REFUSED:
+            continue  # Its message is a headline.
         # These messages advise commands. The headline does so when one is needed, except for the loss of a site.
         is_advice = node.state == "Lost" and is_waiting
         if not is_advice and (node.message_code != Code.NO_LEADER or has_sites):

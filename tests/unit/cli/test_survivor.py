@@ -75,6 +75,12 @@ def test_status_mentions_only_a_stalled_archiver(hasys: Run, cluster: FakeCluste
     assert has_message(hasys("status").stdout, "database_status.archive", node="n1") == (state == "Stalled")
 
 
+def test_refusal_of_a_certificate_is_printed_once(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.view = view = survivor()
+    view.nodes[1].message, view.nodes[1].message_code = "n2 refuses", Code.CERTIFICATE_REFUSED
+    assert hasys("status").stdout.count("n2 refuses") == 1
+
+
 def test_pending_takeover_has_a_time_and_no_advice(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = view = waiting(ReasonKind.START_PENDING)
     output, check = hasys("status").stdout, hasys("check").stdout
