@@ -349,6 +349,7 @@ class Transport:
                 self._callbacks.on_other_generation(peer.name, error.hello)
             self._on_path_closed(peer, path)
             if isinstance(error, connections.NotAMember):
+                path.refusal = ""  # It says that the peer is running, and no further dial would notice its end.
                 await path.redial.wait()  # a peer that accepts this member again dials first
                 self.rejected_by -= {peer.name}
                 backoff = MIN_BACKOFF_SECONDS

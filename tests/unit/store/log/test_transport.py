@@ -14,7 +14,7 @@ import pytest
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.config import Member, NodeConfig
 from hasys.model.cluster_level import BASE_LEVEL
-from hasys.store.log.connections import PROTOCOL_VERSION, Receiver
+from hasys.store.log.connections import PROTOCOL_VERSION, NotAMember, Receiver, Sender
 from hasys.store.log.transport import PATH_STABLE_SECONDS, Transport, TransportCallbacks
 from hasys.store.log.transport import PeerPath as NetworkPath
 from hasys.store.raft.state import OutgoingMessage
@@ -154,3 +154,18 @@ async def test_feature_level_of_peer_is_known_while_it_is_connected() -> None:
 
 def hello(name: str, level: int) -> raft_pb2.Hello:
     return raft_pb2.Hello(cluster_id="c", name=name, protocol=PROTOCOL_VERSION, blank=True, level=level)
+
+
+async def test_peer_that_is_no_longer_dialed_does_not_count_as_running(monkeypatch: pytest.MonkeyPatch) -> None:
+    transport, has_dialed = ManualTransport().transport, asyncio.Event()
+
+    async def dial(path: NetworkPath, sender: Sender) -> bool:
+        sender.closed.set_result(NotAMember("n1 was removed"))
+        has_dialed.set()
+        return True
+
+    monkeypatch.setattr(transport, "_dial", dial)
+    transport._start_dialing(transport.peers["n2"])
+    await has_dialed.wait()
+    await transport.stop()
+    assert (transport.rejected_by, transport.peers["n2"].certificate_error) == ({"n2"}, "")
