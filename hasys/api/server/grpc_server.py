@@ -51,7 +51,7 @@ from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.api.server.tasks_service import TasksService
-from hasys.api.server.tunnel_server import TunnelServer
+from hasys.api.server.tunnel_server import AuthContext, TunnelServer
 from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
 from hasys.model.cluster_view import ClusterView
@@ -161,7 +161,7 @@ class ApiServer:
             self._authorizer.wrap_with_authorization,
             (*service_methods(nodes, "Nodes"), *service_methods(self._tasks, "Tasks")),
         )
-        self._nodes = NodesRouter(config, self.authenticate, self._forwarder, node_methods)
+        self._nodes = NodesRouter(config, self.authenticate, self._auth_context, self._forwarder, node_methods)
         self._router = _Router(
             self, map(self._authorizer.wrap_with_authorization, (*served, *extra_methods(writer))), self._nodes.handlers
         )
@@ -330,10 +330,13 @@ class ApiServer:
             )
 
     # ------------------------------------------------------------ handlers
+    def _auth_context(self, context: Any) -> AuthContext:
+        """Return the caller's certificate, which gRPC does not know if the call has come through the tunnel."""
+        auth_context: AuthContext = context.auth_context()
+        return auth_context if "x509_subject" in auth_context else self.tunnel.auth_context(context)
+
     def authenticate(self, context: Any) -> Caller:
-        auth_context, metadata = context.auth_context(), dict(context.invocation_metadata() or ())
-        if "x509_subject" not in auth_context:
-            auth_context = self.tunnel.auth_context(context)
+        auth_context, metadata = self._auth_context(context), dict(context.invocation_metadata() or ())
         subject, pem = (auth_context.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
         caller = self._auth.authenticate(
             subject,

@@ -330,11 +330,13 @@ class NodesRouter:
         self,
         config: NodeConfig,
         authenticate: Callable[[Any], Caller],
+        auth_context: Callable[[Any], Mapping[str, tuple[bytes]]],
         forwarder: Forwarder,
         methods: Iterable[RpcMethod],
     ) -> None:
         self._config = config
         self._authenticate = authenticate
+        self._auth_context = auth_context
         self._forwarder = forwarder
         self._members: Mapping[str, Member] = {m.name: m for m in config.members}
         self._identity = TlsIdentity(config.ca, config.certificate, config.key)
@@ -356,7 +358,7 @@ class NodesRouter:
             try:
                 request, caller = _parse_request(method, raw), self._authenticate(context)
                 if self._is_call_for_this_node(getattr(request, "node", "")):
-                    pem = context.auth_context().get("x509_pem_cert", (b"",))[0]
+                    pem = self._auth_context(context).get("x509_pem_cert", (b"",))[0]
                     response = await serve(request, CallContext(caller, context.time_remaining(), peer_certificate=pem))
                     return response.SerializeToString()
                 if not self._config.me.has_store:
