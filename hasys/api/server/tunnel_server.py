@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import os
 import secrets
 import socket
 import ssl
+import tempfile
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import grpc
@@ -52,7 +54,8 @@ class TunnelServer:
         self._config, self._issuers, self._create_server = config, issuers, create_server
         self._identity = TlsIdentity(config.ca, config.certificate, config.key)
         self._server: grpc.aio.Server | None = None
-        self._socket_name = ""
+        self._socket_path = ""
+        self._directory = ExitStack()
         self._is_closed = False
         self._lock = asyncio.Lock()
         self._relays: dict[asyncio.Task[None], bytes] = {}
@@ -94,6 +97,7 @@ class TunnelServer:
             server, self._server = self._server, None
             if server is not None:
                 await server.stop(grace)
+            self._directory.close()
             for task in self._relays:
                 task.cancel()
         await asyncio.gather(*self._relays, return_exceptions=True)
@@ -122,7 +126,7 @@ class TunnelServer:
                 if not (first := await remote[0].read(1)):  # A probe sends nothing.
                     return
             await self._start_server()
-            local.connect(f"\0{self._socket_name}")
+            local.connect(self._socket_path)
             self._callers[f"unix-abstract:{name}"] = caller
             try:
                 await relay(remote, local, first)
@@ -132,10 +136,19 @@ class TunnelServer:
     async def _start_server(self) -> None:
         async with self._lock:
             if self._server is None:
-                server, name = self._create_server(), f"hasys-api-{secrets.token_hex(16)}"
-                server.add_insecure_port(f"unix-abstract:{name}")
+                path, server = f"{self._create_directory()}/api.sock", self._create_server()
+                server.add_insecure_port(f"unix:{path}")
                 await server.start()
-                self._server, self._socket_name = server, name
+                self._server, self._socket_path = server, path
+
+    def _create_directory(self) -> str:
+        """Create a directory that no other user can enter. Return a path to it that fits a socket's 108 bytes."""
+        self._directory.close()  # An earlier start may have failed.
+        self._config.run_dir.mkdir(parents=True, exist_ok=True)
+        directory = tempfile.TemporaryDirectory(prefix="tunnel-", dir=self._config.run_dir, ignore_cleanup_errors=True)
+        descriptor = os.open(self._directory.enter_context(directory), os.O_RDONLY)
+        self._directory.callback(os.close, descriptor)
+        return f"/proc/self/fd/{descriptor}"
 
 
 def _is_from_this_machine(connection: socket.socket) -> bool:

@@ -190,8 +190,8 @@ async def test_open_tunnel_ends_with_its_ca(cluster: Cluster, tmp_path: Path) ->
 
 async def test_private_server_refuses_a_caller_without_a_tunnel(cluster: Cluster) -> None:
     assert await call_through_tunnel(cluster, cluster.authority.issue("n2", "node")) is grpc.StatusCode.OK
-    name = cluster.members["n1"].server.tunnel._socket_name
-    async with grpc.aio.insecure_channel(f"unix-abstract:{name}") as channel:
+    path = cluster.members["n1"].server.tunnel._socket_path
+    async with grpc.aio.insecure_channel(f"unix:{path}") as channel:
         assert await list_nodes(channel) is grpc.StatusCode.PERMISSION_DENIED
 
 
