@@ -14,6 +14,9 @@ test('the condition of a group reflects its worst problem', () => {
   expect(getGroupCondition(makeGroup({ phase: 'Degraded', redundant: false }))).toBe('degraded')
   expect(getGroupCondition(makeGroup({ phase: 'FailingOver' }))).toBe('moving')
   expect(getGroupCondition(makeGroup({ phase: 'Blocked' }))).toBe('failed')
+  expect(getGroupCondition(makeGroup({ heldBy: 'n2', typedReason: { kind: 'WritesBlocked' } }))).toBe(
+    'failed',
+  )
   expect(getGroupCondition(makeGroup({ phase: 'Stopped' }))).toBe('failed')
   expect(getGroupCondition(makeGroup({ phase: 'Stopped', stopped: true }))).toBe('stopped')
 })

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.service_state import has_blocked_writes
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.incidents import problem_reason
@@ -212,6 +213,9 @@ def _next_condition_for_subject(
 def _group_condition_on_survivor(cluster: WatchedCluster, name: str, group: TrackedGroup) -> Condition:
     update, text = cluster.state.group(name), describe_group(cluster, name)
     view = api.GroupView() if update is None else update.view
+    if has_blocked_writes(view):
+        text = msg("alert.group_down", "{group} is down", group=name)
+        return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason"))
     if group.state is not GroupState.UP:
         return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason") if view.active else "")
     is_first_start = sum(period.state is GroupState.UP for period in group.periods) == 1

@@ -14,7 +14,9 @@ from enum import StrEnum
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.api.schema.service_state import has_blocked_writes
 from hasys.api.schema.slot_survival import SlotSurvival, slot_survival
+from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -318,7 +320,8 @@ ALL_METRICS = (
         G,
         ("group", "phase"),
         "1 for the current phase of the group.",
-        lambda s: (((g.name, g.phase), 1.0) for g in s.groups),
+        # Deployed alert rules treat Blocked as critical, and know nothing of blocked writes.
+        lambda s: (((g.name, Phase.BLOCKED.value if has_blocked_writes(g) else g.phase), 1.0) for g in s.groups),
     ),
     Metric(
         "hasys_group_epoch",

@@ -27,6 +27,7 @@ export const needsAttention = (condition: Condition) =>
 
 /** Return the condition of a group in a reachable cluster. */
 export function getGroupCondition(group: GroupView): Condition {
+  if (group.typedReason?.kind === 'WritesBlocked') return 'failed'
   if (group.heldBy && hasNoFault(group)) return 'alone'
   if (group.stopped || group.adoption?.phase === 'Reverted') return 'stopped'
   if (group.typedReason?.kind === 'PeerAlive') return 'silent'

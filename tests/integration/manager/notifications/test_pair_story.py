@@ -166,6 +166,14 @@ async def test_group_that_is_not_taken_over_is_critical(pair: Pair) -> None:
     assert pair.take_subjects() == ["[Critical] n2 is down since 12:00. web is down. - factory"]
 
 
+async def test_blocked_writes_are_critical(pair: Pair) -> None:
+    await pair.begin("n1")
+    pair.show_survivor("Degraded", active="n1", held_by="n1", typed_reason={"kind": "WritesBlocked"})
+    await pair.observe("NodeLost", node="n2")
+    await pair.advance(8)
+    assert [subject.split()[0] for subject in pair.take_subjects()] == ["[Critical]"]
+
+
 async def test_start_that_does_not_end_is_critical(pair: Pair) -> None:
     await pair.begin()
     pair.show_survivor("Starting", active="n1")
