@@ -32,12 +32,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
         return False
     if builder.check_deadline_or_schedule(discovery_deadline(builder.view)):
         override_epoch = group.seen.override_epochs[node]
-        cause = msg(
-            "placement.override_adopted",
-            "{node} held the group under a quorum override (epoch {epoch})",
-            node=node,
-            epoch=override_epoch,
-        )
+        cause = msg("placement.override_adopted", "{node} was already running the group", node=node)
         builder.set_group_assignment(name, group.assignment.adopt_override(node, override_epoch, cause))
         builder.add_group_event(
             name,
