@@ -14,7 +14,6 @@ import pytest
 
 from hasys.api.server import tunnel_server
 from tests.support import waiting
-from tests.support.asyncio_backend import *  # noqa: F403
 
 pytestmark = pytest.mark.anyio
 
