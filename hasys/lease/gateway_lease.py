@@ -86,9 +86,13 @@ class PairLease:
 
         This only informs users.
         """
-        due_at = max(self._silence_ends_at, self._echoes_complete_since + self._silence)
         is_expected = self.until > now and self.has_echoes(now) and not self.is_lossy
-        return max(0.0, due_at - now) if is_expected and now < self._silence_ends_at + self._silence else None
+        is_overdue = now >= self._silence_ends_at + self._silence
+        return max(0.0, self._exclusion_due_at - now) if is_expected and not is_overdue else None
+
+    @property
+    def _exclusion_due_at(self) -> float:
+        return max(self._silence_ends_at, self._echoes_complete_since + self._silence)
 
     @property
     def shares_router(self) -> bool:
@@ -182,7 +186,7 @@ class PairLease:
         if self.answered is None or self.until <= now:
             return False  # The peer may have excluded this node, so only an exchange can revive the lease.
         self.until = max(self.until, sent.sent_at + self.answered.ttl)
-        excluded = sent.sent_at >= max(self._silence_ends_at, self._echoes_complete_since + self._silence)
+        excluded = sent.sent_at >= self._exclusion_due_at
         self.is_peer_excluded |= excluded
         if not self.is_peer_excluded:
             self._count_toward_slow_exclusion(sent.sent_at)
