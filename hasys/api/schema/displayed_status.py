@@ -6,7 +6,7 @@ The leader applies these rules to the cluster status. Clients apply them to stor
 from __future__ import annotations
 
 from hasys.api.schema.kinds import Resource
-from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.api.schema.virtual_ip_interfaces import is_restricted_to_others
 from hasys.model import compat
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -24,8 +24,7 @@ def resource_state_and_node(resource: Resource) -> tuple[str, str]:
     An agent reports a resource that is restricted to other nodes as Running, so that the group can start without it.
     """
     state, node = resource.status.state, resource.status.node
-    is_restricted = isinstance(resource, pb.VirtualIP) and not applies_to_node(resource.spec, node)
-    return _hide_placeholder(state, node) if is_restricted else (state, node)
+    return _hide_placeholder(state, node) if is_restricted_to_others(resource, node) else (state, node)
 
 
 def displayed_state_and_node(state: str, node: str, message: str) -> tuple[str, str]:

@@ -11,6 +11,11 @@ def applies_to_node(spec: pb.VirtualIPSpec, node: str) -> bool:
     return not spec.nodes or node in spec.nodes
 
 
+def is_restricted_to_others(resource: object, node: str) -> bool:
+    """Return whether a resource of any kind is a virtual IP that this node never configures."""
+    return isinstance(resource, pb.VirtualIP) and not applies_to_node(resource.spec, node)
+
+
 def interface_on(spec: pb.VirtualIPSpec, node: str) -> str:
     """Return the address's interface on the node, or "" if the spec names none or the node never gets the address."""
     if not applies_to_node(spec, node):
