@@ -118,12 +118,12 @@ def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusRe
     older = (status for status in responses.values() if not status.cluster.observed)
     held = {view.name: view for status in older for view in status.groups if view.held_by}
     for group in merged.groups:
-        if (view := held.get(group.name)) is not None:
-            group.held_by, group.forced = view.held_by, view.forced
-            group.active, group.phase = view.held_by, Phase.DEGRADED.value
-            if view.HasField("backup"):
-                group.backup.CopyFrom(view.backup)
-            set_prose(group, reason=describe_serving_without_quorum(group.name, view.held_by, forced=view.forced))
+        if (own := held.get(group.name)) is not None:
+            group.held_by, group.forced = own.held_by, own.forced
+            group.active, group.phase = own.held_by, Phase.DEGRADED.value
+            if own.HasField("backup"):
+                group.backup.CopyFrom(own.backup)
+            set_prose(group, reason=describe_serving_without_quorum(group.name, own.held_by, forced=own.forced))
     for name, nodes in _simultaneous_holders(responses).items():
         for group in merged.groups:
             if group.name == name:
