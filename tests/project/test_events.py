@@ -92,4 +92,4 @@ def test_every_reason_has_meaning_and_action() -> None:
     actions = {name: reason.advice or reason.no_advice for name, reason in CATALOG.items()}
     assert [name for name in CATALOG if not (CATALOG[name].meaning.endswith(".") and actions[name].endswith("."))] == []
     abnormal = [name for name, reason in CATALOG.items() if reason.severity is not event_catalog.Severity.NORMAL]
-    assert {name for name in abnormal if actions[name] == "Nothing."} == {"OathEnded", "OathAdopted"}
+    assert {name for name in abnormal if actions[name] == "Nothing."} == {"OathEnded"}

@@ -11,7 +11,7 @@ from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
 from hasys.model.network_faults import FaultLevel, InterfaceFault
-from hasys.node.recovery.quorum_override import _explain_fault
+from hasys.observation.explanations import explain_fault
 from tests.proofs import proves
 from tests.support.guard.fakes import KEY, TIMING, GuardHarness
 from tests.support.guard.probers import OTHER_MAC, FakeProber
@@ -82,7 +82,7 @@ def test_last_node_listens_on_a_working_network_before_it_starts(fault: Interfac
     node = boot_last_node(fault)
     health = node.guard.health()
     status = {"tokens": node.holder.tokens(), "armed": health.armed, "message": health.message}
-    assert has_message(_explain_fault("n1", "web", status, is_here=False), "guard.awaits_network")
+    assert has_message(explain_fault("n1", "web", status, is_here=False), "guard.awaits_network")
     node.guard.set_network_faults(())
     node.advance_isolated(WAIT_SECONDS / 2)
     assert not node.is_serving

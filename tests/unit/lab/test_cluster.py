@@ -15,7 +15,7 @@ from tests.support.lab.instrumented import Cluster
 def status(active: str, *, redundant: bool) -> Status:
     members = [{"name": name, "state": "Ready"} for name in ("n1", "n2", "w")]
     group = {"name": "web", "phase": "Running", "active": active, "redundant": redundant, "resources": []}
-    return {"nodes": members, "groups": [group]}
+    return {"cluster": {"quorum": True}, "nodes": members, "groups": [group]}
 
 
 BEFORE = status("n1", redundant=True)

@@ -15,7 +15,7 @@ from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.reconciler.monitoring.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.resources.application.cgroup import Cgroup
-from hasys.resources.driver import Supervision, TemporaryError
+from hasys.resources.driver import State, Supervision, TemporaryError
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -189,11 +189,11 @@ async def test_monitor_does_not_restart_resource_that_is_already_starting(tmp_pa
         await anyio.sleep(1)
         harness.agent.permit("web", 4)
         await anyio.sleep(5)
-        status = harness.agent.reporter.get_last_status(Ref("Application", "web", "app"))
-        status.CopyFrom(pb.ResourceStatus(node=NODE, epoch=4, state="Starting"))
+        driver = harness.agent.drivers["app"]
+        driver.set_state(State.STARTING)
         await harness.reconcile(serving_epoch=4, seconds=300)
         assert harness.restarts == []
-        status.state = "Running"
+        driver.set_state(State.RUNNING)
         await anyio.sleep(FIRST_CHECK_SECONDS)
         assert harness.restarts[:1] == ["app"]
 
