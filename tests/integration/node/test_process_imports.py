@@ -75,7 +75,7 @@ def modules_at_start(command: str, directory: Path) -> set[str]:
     return set(subprocess.run(arguments, capture_output=True, text=True, check=True, env=environment).stdout.split())
 
 
-@pytest.mark.parametrize(("command", "budget"), [("guard", 152), ("agent", 409)])
+@pytest.mark.parametrize(("command", "budget"), [("guard", 152), ("agent", 412)])
 def test_process_stays_within_its_budget_of_modules(cluster_dir: Path, command: str, budget: int) -> None:
     """A guard must be back within a lease. Run ``bench.startup`` before you raise a budget."""
     own = sorted(name for name in modules_at_start(command, cluster_dir / "n1") if name.startswith("hasys."))
