@@ -10,6 +10,7 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -104,7 +105,7 @@ async def test_manager_probe_is_answered_during_election(tmp_path: Path, monkeyp
         cluster.elect(None)
         responses: asyncio.Queue[api.StatusResponse] = asyncio.Queue()
         client = await cluster.client("admin", "admin", "n2")
-        probe = asyncio.create_task(probe_servers(client, lambda: True, responses.put_nowait))
+        probe = asyncio.create_task(probe_servers(client, lambda: True, responses.put_nowait, AsyncMock()))
         try:
             async with asyncio.timeout(20):
                 assert not (await responses.get()).cluster.quorum
