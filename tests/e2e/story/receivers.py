@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import ssl
 import time
@@ -10,7 +11,7 @@ from datetime import datetime
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, Envelope, Session
-from websockets.sync.client import connect
+from websockets.asyncio.client import connect
 
 from hasys.lab.shell import in_netns
 from hasys.manager.v1 import manager_pb2 as pb
@@ -77,16 +78,13 @@ class ManagerWithPage(Manager):
     def open_page(self) -> pb.ClusterNews:
         """Return the state of the cluster that a browser gets when it opens the page."""
         address = self.machine.address()
-        with (
-            in_netns(self._lab.client.netns, lambda: socket.create_connection((address, PORT), 30)) as connection,
-            connect(
-                f"wss://{address}:{PORT}/api/live",
-                sock=connection,
-                ssl=ssl._create_unverified_context(),
-                additional_headers={"Cookie": self._headers["Cookie"]},
-                open_timeout=30,
-                max_size=None,
-            ) as stream,
-        ):
-            (cluster,) = pb.Live.FromString(stream.recv(30, decode=False)).clusters
+        with in_netns(self._lab.client.netns, lambda: socket.create_connection((address, PORT), 30)) as connection:
+            (cluster,) = asyncio.run(self._receive_first(f"wss://{address}:{PORT}/api/live", connection)).clusters
         return cluster
+
+    async def _receive_first(self, url: str, connection: socket.socket) -> pb.Live:
+        # The synchronous client uses one TLS socket from two threads, and can then hang in the handshake.
+        headers, context = {"Cookie": self._headers["Cookie"]}, ssl._create_unverified_context()
+        opening = connect(url, sock=connection, ssl=context, additional_headers=headers, max_size=None, open_timeout=30)
+        async with opening as stream, asyncio.timeout(30):
+            return pb.Live.FromString(await stream.recv(decode=False))
