@@ -10,8 +10,16 @@ from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault, descr
 from hasys.model.placement_records import NodeState
 from hasys.placement import network_fault_failover, post_failover_reboot, switchover_stop_supervisor
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, has_recent_contact, node_loss_deadline
+from hasys.placement.node_conditions import (
+    NO_AGENT,
+    NO_KEEP_ALIVE,
+    NOT_SEEN_YET,
+    has_recent_contact,
+    node_loss_deadline,
+)
 
+BOOT_SECONDS = 5.0
+"""The time by which the guard and the agent of a booting node follow its store."""
 _STATE_EVENTS = {
     NodeState.READY: "NodeReady",
     NodeState.NOT_READY: "NodeNotReady",
@@ -44,7 +52,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     condition = builder.get_node_condition(name)
     if node.runs_groups:
         builder.check_deadline_or_schedule(node_loss_deadline(builder.nodes[name], builder.view))
-    if condition.state is before.state or condition is NOT_SEEN_YET:
+    if condition.state is before.state or condition is NOT_SEEN_YET or _may_be_booting(builder, name):
         return
     builder.set_node_record(name, replace(builder.nodes[name].record, state=condition.state, message=condition.reason))
     if condition is NO_AGENT and before.state is not NodeState.READY:
@@ -57,6 +65,19 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         builder.add_node_event(name, "NodeStopped")
     elif condition.state in _STATE_EVENTS:
         builder.add_node_event(name, _STATE_EVENTS[condition.state], cause=condition.reason)
+
+
+def _may_be_booting(builder: DecisionBuilder, name: str) -> bool:
+    """Return whether the node of a pair has just made an election possible, and its guard or agent may follow.
+
+    No leader has recorded its absence, so it would be reported as failing at the moment of its return. Only the record
+    and the event wait. Placement uses the node's current condition.
+    """
+    node, view, condition = builder.nodes[name], builder.view, builder.get_node_condition(name)
+    is_incomplete = condition is NO_AGENT or (condition.reason == NO_KEEP_ALIVE and not node.seen.boot_id)
+    if not (view.uses_tokens and node.record.state is NodeState.READY and node.seen.connected and is_incomplete):
+        return False
+    return not builder.check_deadline_or_schedule(view.leader_since + BOOT_SECONDS)
 
 
 def _has_released_or_stopped(name: str, group: Group) -> bool:

@@ -10,9 +10,10 @@ from hasys.model.cluster_view import ClusterView, Group, Node, Role
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.node_conditions import cold_start_grace_seconds, discovery_timeout, node_loss_deadline
+from hasys.placement.node_decisions import BOOT_SECONDS
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
-from tests.support.placement.decisions import condition_at
+from tests.support.placement.decisions import condition_at, decide
 
 ALL_PROFILES = pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
 
@@ -116,3 +117,20 @@ def test_witness_condition_follows_its_store_connection() -> None:
     view = leader_view(PROFILES["default"])
     assert condition_at(Node("w", Role.WITNESS), 999.0, view).is_ready
     assert condition_at(with_changes(Node("w", Role.WITNESS), connected=False), 999.0, view).is_lost
+
+
+@pytest.mark.parametrize(("has_guard", "reason"), [(False, "NodeLost"), (True, "NodeNotReady")])
+def test_node_of_a_pair_is_not_reported_while_it_boots(has_guard: bool, reason: str) -> None:
+    """Its store has made the election possible, and the record is from before its absence."""
+    timing = PROFILES["default"]
+
+    def reasons_at(now: float, *, connected: bool = True, uses_tokens: bool = True) -> list[str]:
+        node = make_node("n1", now, agent_alive=False) if has_guard else Node("n1")
+        node = with_changes(node, state=NodeState.READY, connected=connected)
+        view = replace(leader_view(timing, since=90.0), nodes={"n1": node}, uses_tokens=uses_tokens)
+        return [event.reason for event in decide(view, now).events]
+
+    soon = 90.1 + discovery_timeout(leader_view(timing))
+    assert reasons_at(soon) == []
+    assert reasons_at(90.0 + BOOT_SECONDS) == [reason]
+    assert reasons_at(soon, connected=False) == reasons_at(soon, uses_tokens=False) == [reason]
