@@ -312,6 +312,16 @@ class _Diagnosis:
                 risk = self._loss_risk(group, forecast.target, forecast.loss)
                 return self._propose(replace(step, node=forecast.target, risks=(risk,)))
         if reason.kind == ReasonKind.LAST_NODE_MODE_ENDING:
+            lost = ", ".join(name for name, node in self._nodes.items() if node.state == "Lost")
+            if lost and self._status.cluster.voters == 1:  # The others get their votes back together.
+                advice = msg(
+                    "recover.awaits_all_members",
+                    "the last-node mode ends only when every member is back: start or reconnect {names}, or see "
+                    "'hasys node replace --help'",
+                    names=lost,
+                )
+                self._plan.findings += [advice] if advice not in self._plan.findings else []
+                return False
             self._plan.waits.append(_describe(group))
             return True
         nodes = [self._nodes[name] for name in self._candidates(group) if self._nodes[name].state != "Lost"]

@@ -449,3 +449,13 @@ def test_maintenance_mode_holds_no_group_whose_last_node_is_lost(last_node: str,
     situation = replace(cluster("Blocked", "Switchover:n2", n1="Lost", in_maintenance=True), groups={"web": stored})
     plan = diagnosis.diagnose(situation, Request())
     assert (plan.left_alone, bool(plan.steps)) == (dict.fromkeys(["web"] * is_left_alone, False), not is_left_alone)
+
+
+@pytest.mark.parametrize(("voters", "outcome"), [(1, "stuck"), (3, "wait")])
+def test_end_of_last_node_mode_is_not_awaited_if_it_needs_a_lost_member(voters: int, outcome: str) -> None:
+    situation = cluster("Blocked", why=Reason(ReasonKind.LAST_NODE_MODE_ENDING))
+    situation.status.cluster.voters = voters
+    situation.status.nodes.add(name="w", role="Witness", state="Lost")
+    plan = diagnosis.diagnose(situation, ALL)
+    assert summarize(plan) == outcome
+    assert has_message("\n".join(plan.findings), "recover.awaits_all_members", names="w") == (voters == 1)
