@@ -282,7 +282,7 @@ class State:
     stop_wait: str = field(default="", metadata={"omit_empty": True})
     """What a primary that is stopping waits for."""
     is_path_missing: bool = field(default=False, metadata={"omit_empty": True})
-    """Whether that is because one of the directories does not exist."""
+    """Whether it has failed because one of the directories does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
