@@ -139,7 +139,7 @@ def test_ups_shutdown_behind_a_dark_switch_keeps_the_state(topology: str, write_
         site.shut_down(*members)
         site.boot(*members)
         assert (first.disk / "control").read_text().split() == ["saved"]
-        assert site.wait_for_start("n1") == ["isolated"]
+        assert site.wait_for_start("n1") == ["isolated"], f"{first.tail(80)}\n{site.cluster.diagnostics()}"
         site.cluster.wait_redundant("web", WAIT_SECONDS)
         assert (site.cluster.machine("n2").disk / "srv/state").read_text().split() == ["isolated"]
         site.wait_for_event("frozen_stop.done")
