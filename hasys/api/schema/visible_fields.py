@@ -183,7 +183,9 @@ PUBLIC_MESSAGES: Mapping[str, str] = {
     "peer_replacement.hint": "peer address node",
     **dict.fromkeys((
         "alert.cluster_no_majority", "alert.cluster_reachable", "alert.cluster_unreachable", "alert.majority_restored",
+        "alert.pair_restored", "alert.pair_split",
     ), "cluster"),
+    "alert.node_down": "node",
     **dict.fromkeys((
         "consensus.site_recover_advice", "node_condition.disk_failed", "node_condition.drained_by_operator",
         "node_condition.duplicate", "node_condition.fence_confirmed", "node_condition.guard_not_armed",
