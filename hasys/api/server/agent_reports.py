@@ -40,6 +40,8 @@ MAX_MESSAGE_CHARS = 1_024
 """The length to which messages are truncated."""
 MAX_AGE_SECONDS = 7 * 86_400.0
 """The largest age that a report may give for an event."""
+_EVENTS_PER_SECOND = 500
+"""The number of recent events among which one is sought that is younger than a second. Failovers send such reports."""
 MAX_DRILL_STEPS = 1_000
 """The number of steps of a drill that are stored."""
 MONITOR_STATES = ("Waiting", "Ok", "Restarting", "Failed", "Idle")
@@ -155,8 +157,9 @@ def plan_report_mutations(
 
 def _list_new_events(request: api_pb2.ReportRequest, machine: ClusterStateMachine) -> list[pb.Event]:
     """Return the report's events without those that the node has committed before, and could not note as committed."""
-    may_repeat = any(event.id and (event.age.seconds or not event.HasField("age")) for event in request.events)
-    committed = {obj.event.id for obj in machine.list("Event")} - {""} if may_repeat else set()
+    are_young = all(event.HasField("age") and not event.age.seconds for event in request.events)
+    stored = machine.list("Event", limit=_EVENTS_PER_SECOND if are_young else 0) if request.events else ()
+    committed = {obj.event.id for obj in stored} - {""}
     return [event for event in request.events if event.id not in committed]
 
 
