@@ -20,6 +20,7 @@ from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.node.recovery import split_brain
 from hasys.node.recovery.plan import (
+    SERVING_PHASES,
     Action,
     Forecast,
     Plan,
@@ -31,6 +32,7 @@ from hasys.node.recovery.plan import (
     data_loss,
     describe_incomplete_data,
     inconsistent,
+    list_incomplete_replicas,
     nodes_off,
     unavoidable_loss,
     with_data_times,
@@ -38,7 +40,6 @@ from hasys.node.recovery.plan import (
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 _CHANGING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 _APPLY_RECORD_PREFIX = "unfinished-apply."
 _MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
@@ -73,7 +74,7 @@ def diagnose(situation: Situation, request: Request) -> Plan:
     elif status is None:
         plan.obstacles.append(_with_last_resort(situation.error))
     elif status.cluster.rival:
-        split_brain.diagnose_sites(status, request, plan)
+        split_brain.diagnose_sites(status, situation.rival_status, request, plan)
     else:
         _Diagnosis(situation, status, request, plan).run()
     plan.steps = [_add_data_times(step, situation) for step in dict.fromkeys(plan.steps)]
@@ -349,8 +350,7 @@ class _Diagnosis:
         return [name for name in sorted(group.nodes) if name in self._nodes and self._request.node in ("", name)]
 
     def _nodes_with_incomplete_data(self, group: api.GroupView) -> list[str]:
-        replicas = (replica for resource in group.resources for replica in resource.database.replicas)
-        nodes = {replica.node for replica in replicas if replica.details.incomplete}
+        nodes = list_incomplete_replicas(group)
         if compat.parse_incomplete_flag(get_prose(group, "reason")):
             assignment = self._stored(group.name).status.assignment
             nodes.add(assignment.node or assignment.last_node)

@@ -10,8 +10,11 @@ from enum import StrEnum
 from hasys.api.schema.competing_survivors import describe_data_time
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import describe_time
+from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+
+SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 
 class Action(StrEnum):
@@ -175,6 +178,8 @@ class Situation:
     volumes: Sequence[DisconnectedVolume] = ()
     held_instances: Mapping[tuple[str, str], str] = field(default_factory=dict)
     """By group and node, the error of each promotable instance whose files cannot be quarantined."""
+    rival_status: api.StatusResponse | None = None
+    """While two sides compete, the status of the other one, if it responds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,6 +237,12 @@ def describe_incomplete_data(node: str) -> str:
         "server or from a backup",
         node=node,
     )
+
+
+def list_incomplete_replicas(group: api.GroupView) -> set[str]:
+    """Return the nodes on which a database of the group cannot start."""
+    replicas = (replica for resource in group.resources for replica in resource.database.replicas)
+    return {replica.node for replica in replicas if replica.details.incomplete}
 
 
 def inconsistent(group: str, node: str) -> Risk:

@@ -6,11 +6,24 @@ from dataclasses import replace
 
 from hasys.api.schema.competing_survivors import describe_data_times
 from hasys.model.coded_messages import msg
-from hasys.node.recovery.plan import Action, DisconnectedVolume, Plan, Request, Risk, RiskKind, Step
+from hasys.node.recovery.plan import (
+    SERVING_PHASES,
+    Action,
+    DisconnectedVolume,
+    Plan,
+    Request,
+    Risk,
+    RiskKind,
+    Step,
+    describe_incomplete_data,
+    list_incomplete_replicas,
+)
 from hasys.v1 import api_pb2 as api
 
 
-def diagnose_sites(status: api.StatusResponse, request: Request, plan: Plan) -> None:
+def diagnose_sites(
+    status: api.StatusResponse, rival_status: api.StatusResponse | None, request: Request, plan: Plan
+) -> None:
     """Plan for a site that has a majority, while another site, or another survivor of this one, serves too."""
     sites = {node.name: node.site for node in status.nodes}
     own, rival = status.cluster.home, sites.get(status.cluster.rival)
@@ -38,7 +51,44 @@ def diagnose_sites(status: api.StatusResponse, request: Request, plan: Plan) -> 
         names=", ".join(losers),
         node=request.node,
     )
-    plan.steps.append(Step(Action.YIELD_SITE, node=losers[0], risks=(Risk(RiskKind.DATA_LOSS, "", losers[0], text),)))
+    risks = [Risk(RiskKind.DATA_LOSS, "", losers[0], text)]
+    if rival_status is not None:
+        kept, lost = (rival_status, status) if status.cluster.leader in losers else (status, rival_status)
+        for group in _list_interrupted_groups(kept, lost):
+            if request.node in list_incomplete_replicas(group):
+                plan.obstacles.append(_refuse_side(group.name, request.node, losers[0]))
+            risks.append(_interruption(group.name, request.node, losers[0]))
+    if not plan.obstacles:
+        plan.steps.append(Step(Action.YIELD_SITE, node=losers[0], risks=tuple(risks)))
+
+
+def _list_interrupted_groups(kept: api.StatusResponse, lost: api.StatusResponse) -> list[api.GroupView]:
+    """Return the kept side's view of the groups that serve only on the other side."""
+    views = {group.name: group for group in kept.groups}
+    serving = (views.get(g.name) or api.GroupView(name=g.name) for g in lost.groups if g.phase in SERVING_PHASES)
+    return [group for group in serving if group.phase not in SERVING_PHASES]
+
+
+def _interruption(group: str, chosen: str, loser: str) -> Risk:
+    text = msg(
+        "recover.runs_only_on_loser",
+        "{group} is running only on {names}. It stops there, and is down until it has started on {node}.",
+        group=group,
+        names=loser,
+        node=chosen,
+    )
+    return Risk(RiskKind.DATA_LOSS, group, loser, text)
+
+
+def _refuse_side(group: str, chosen: str, loser: str) -> str:
+    """The loser could not take the group back either, until the last-node mode of the chosen side has ended."""
+    return msg(
+        "recover.side_cannot_serve",
+        "{group} would stay down: {cause}. To keep the side on which it runs, run 'hasys recover --to {node}'",
+        group=group,
+        cause=describe_incomplete_data(chosen),
+        node=loser,
+    )
 
 
 def diagnose_volume(volume: DisconnectedVolume, active: str, request: Request, plan: Plan) -> bool:

@@ -459,3 +459,27 @@ def test_end_of_last_node_mode_is_not_awaited_if_it_needs_a_lost_member(voters: 
     plan = diagnosis.diagnose(situation, ALL)
     assert summarize(plan) == outcome
     assert has_message("\n".join(plan.findings), "recover.awaits_all_members", names="w") == (voters == 1)
+
+
+@pytest.mark.parametrize("is_asked_on_chosen_side", [False, True])
+@pytest.mark.parametrize(
+    ("chosen_view", "outcome", "warns"),
+    [
+        ({"phase": "Running"}, "YieldSite n2 DataLoss", False),
+        ({"phase": "Blocked"}, "YieldSite n2 DataLoss DataLoss", True),
+        ({"phase": "Blocked", "resources": INCOMPLETE_ON_N1}, "stuck", False),
+    ],
+)
+def test_side_is_not_chosen_silently_if_a_group_runs_only_on_the_other(
+    chosen_view: dict[str, Any], outcome: str, warns: bool, is_asked_on_chosen_side: bool
+) -> None:
+    chosen, other = sites(rival="n2").status, sites(rival="n1").status
+    other.cluster.leader = "n2"
+    chosen.groups.add(name="web", **chosen_view)
+    other.groups.add(name="web", phase="Running")
+    own, rival = (chosen, other) if is_asked_on_chosen_side else (other, chosen)
+    plan = diagnosis.diagnose(Situation(own, rival_status=rival), Request(node="n1"))
+    assert summarize(plan) == outcome
+    warnings = "\n".join(risk.text for risk in plan.risks)
+    assert has_message(warnings, "recover.runs_only_on_loser", group="web", names="n2", node="n1") == warns
+    assert has_message("\n".join(plan.obstacles), "recover.side_cannot_serve", node="n2") == (outcome == "stuck")

@@ -30,8 +30,8 @@ from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import Phase
 from hasys.node.installation.systemd_unit_installer import is_service_installed
 from hasys.node.recovery import addresses, database_override, site_takeover, survivor
-from hasys.node.recovery.diagnosis import SERVING_PHASES
 from hasys.node.recovery.plan import (
+    SERVING_PHASES,
     Action,
     DisconnectedVolume,
     Forecast,
@@ -133,6 +133,7 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
             if not status.cluster.quorum or status.cluster.heir:
                 break
             try:
+                situation = replace(situation, rival_status=await _ask_rival(cluster, context_path, status))
                 return await _probe_addresses(await _query_leader(situation, cluster, status), cluster, config)
             except (Unavailable, Unknown) as error:  # The leader was lost after it had sent the status.
                 failure = error
@@ -151,6 +152,12 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
         serving.pop(name, None)
     absent = [member.name for member in _list_stores(config) if member.name not in (*views, config.name)]
     return replace(situation, status=status, groups=groups, serving=serving, absent=absent)
+
+
+async def _ask_rival(cluster: Client, context_path: Path, status: api.StatusResponse) -> api.StatusResponse | None:
+    views = (await cluster.members()).members if status.cluster.rival else ()
+    rival = next((member_from_proto(view.name, view) for view in views if view.name == status.cluster.rival), None)
+    return None if rival is None else await fetch_member_status(context_path, rival.api_endpoints)
 
 
 async def _query_leader(situation: Situation, cluster: Client, status: api.StatusResponse) -> Situation:
