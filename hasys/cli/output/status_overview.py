@@ -201,7 +201,7 @@ def _list_part_problems(group: api.GroupView, status: api.StatusResponse, lost: 
         if state == "Stopped" and not node and not (group.stopped or is_down(group)):
             continue  # It belongs to other nodes.
         facts = [
-            _without_lost_replicas(resource, lost),
+            get_prose(resource, "message"),
             *describe_configuration_problems(database_argument(group, resource), resource.database),
             *map(describe_verification, resource.copies),
             *_describe_stalled_archiver(resource.database),
@@ -230,14 +230,3 @@ def _describe_part(name: str, state: str, node: str, message: str) -> str:
     else:
         subject = msg("overview.part", "{name} is {state}", name=name, state=state)
     return concat(subject, ": ", message) if message else subject
-
-
-def _without_lost_replicas(resource: api.ResourceView, lost: Collection[str]) -> str:
-    """Return a directory's message without the clauses about the replicas on lost nodes, unless they give an age."""
-    text: str = get_prose(resource, "message")
-    for replica in resource.copies:
-        end = text.find(replica.why) if replica.node in lost and replica.why and replica.state != "Following" else -1
-        if end >= 0:
-            before, after = text[: max(0, text.rfind("; ", 0, end))], text[end + len(replica.why) :]
-            text = join_texts("; ", filter(None, (before, after.removeprefix("; "))))
-    return text

@@ -99,6 +99,18 @@ def _is_lost(node: str, view: ClusterView | None) -> bool:
     return view is not None and node in view.nodes and condition_of(view.nodes[node], view).is_lost
 
 
+def omit_lost_replicas(
+    replicas: list[api.CopyView], view: ClusterView | None, lost: Collection[str]
+) -> list[api.CopyView]:
+    """Leave out the replicas of which a summary would only repeat that their node is lost.
+
+    A remote replica has an age to add. Without a primary, the summary has to show which node to power on.
+    """
+    if not any(replica.state == "Writing" for replica in replicas):
+        return replicas
+    return [r for r in replicas if r.state == "Following" or not (r.node in lost or _is_lost(r.node, view))]
+
+
 def _is_unusable(report: pb.CopyStatus, incarnation: str) -> bool:
     """Return whether a directory replica that is recorded as in sync reports that it cannot serve.
 

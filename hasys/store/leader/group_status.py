@@ -160,7 +160,8 @@ def _add_directory_replicas(
     result.copies.extend(replicas)
     if directory_replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
         return
-    if summary := directory_replica_status.summarize_unhealthy_replicas(replicas):
+    notable = directory_replica_status.omit_lost_replicas(replicas, view, lost)
+    if summary := directory_replica_status.summarize_unhealthy_replicas(notable):
         _append_message(result, summary)
 
 

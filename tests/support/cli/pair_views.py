@@ -6,7 +6,6 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.model.coded_messages import msg
 from hasys.model.display_name import DISPLAY_NAME_LABEL
 from hasys.model.message_codes import ReasonKind
-from hasys.store.leader.directory_replica_status import summarize_unhealthy_replicas
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -46,7 +45,6 @@ def survivor() -> api.StatusResponse:
     directory = group.resources[0]
     directory.copies[1].state = "Behind"
     set_prose(directory.copies[1], why=msg("replica_status.node_lost", "its node is lost"))
-    set_prose(directory, message=summarize_unhealthy_replicas(list(directory.copies)))
     return view
 
 

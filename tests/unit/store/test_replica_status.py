@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.json_output import replica_json
@@ -43,6 +44,16 @@ def test_directory_added_to_running_group_shows_not_yet_replicated() -> None:
     resource = api.ResourceView()
     _add_directory_replicas(resource, group, pb.ReplicatedDirectory(), None)
     assert (len(resource.copies), resource.message) == (1, "")
+
+
+@pytest.mark.parametrize(("state", "is_named"), [("Writing", False), ("Idle", True)])
+def test_message_names_the_replica_of_a_lost_node_only_without_a_primary(state: str, is_named: bool) -> None:
+    record = pb.CopySet(members={"n1": "a", "n2": "b"}, writer="n1")
+    group = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}]}, status={"directories": record})
+    directory, resource = pb.ReplicatedDirectory(status={"copies": {"n1": {"state": state}}}), api.ResourceView()
+    _add_directory_replicas(resource, group, directory, None, lost=["n2"])
+    assert has_message(resource.copies[1].why, "replica_status.node_lost")
+    assert has_message(resource.message, "replica_status.node_lost") == is_named
 
 
 def test_a25_remote_replica_lag_is_age_of_its_last_consistent_state() -> None:
