@@ -63,14 +63,35 @@ def is_failing_over(group: api.GroupView) -> bool:
 
 def list_lost_nodes(status: api.StatusResponse) -> list[api.NodeView]:
     """Return the members that give no sign of life."""
-    lost = (node for node in status.nodes if node.state == NodeState.LOST)
+    lost = (node for node in status.nodes if node.state == NodeState.LOST and not is_competing(node, status))
     return [node for node in lost if node.message_code != Code.CERTIFICATE_REFUSED]
+
+
+def is_competing(node: api.NodeView, status: api.StatusResponse) -> bool:
+    """Return whether the member is on another side that also serves, and so is ``Lost`` only to this side."""
+    cluster = status.cluster
+    rival = next((member for member in status.nodes if member.name == cluster.rival), None)
+    return rival is not None and (node.name == rival.name or node.site == rival.site != cluster.home)
+
+
+def is_retried_locally(group: api.GroupView, status: api.StatusResponse) -> bool:
+    """Return whether a node without a leader keeps starting the failed resources of the group by itself."""
+    is_automatic = group.failover_mode != "Manual" and not (group.paused or group.in_maintenance)
+    return group.phase == Phase.FAILED and not status.cluster.quorum and is_automatic
 
 
 def needs_recovery(group: api.GroupView, status: api.StatusResponse) -> bool:
     """Return whether the group stays down without ``hasys recover``, and that command has a step for it."""
-    if not is_down(group) or group_reason(group).kind in _NOT_RECOVERABLE:
+    if not is_down(group) or group_reason(group).kind in _NOT_RECOVERABLE or is_retried_locally(group, status):
         return False
+    # Without a leader, only a group that is held names its nodes. Any server may belong to the others.
+    servers = [
+        node for node in status.nodes if node.role != "Witness" and (node.name in group.nodes or not group.nodes)
+    ]
+    if servers and all(node.state == NodeState.LOST for node in servers) and not status.cluster.rival:
+        return False
+    if status.cluster.rival:  # Without a majority, this side is about to rejoin the other.
+        return status.cluster.quorum
     if status.cluster.quorum or group.phase == Phase.FAILED:
         return True
     # A member that refuses this one may be serving. So may the peers of a node whose own link is down.

@@ -15,7 +15,7 @@ from typing import NoReturn
 import click
 
 from hasys.api.schema.adoption_view import is_with_other_manager
-from hasys.api.schema.service_state import has_blocked_writes, is_lone_survivor, list_lost_nodes
+from hasys.api.schema.service_state import has_blocked_writes, is_competing, is_lone_survivor, list_lost_nodes
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.current_status import complete_status
@@ -101,7 +101,9 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
     is_waiting = not status.cluster.quorum and is_takeover_under_way(status)  # The messages would advise commands.
     for node in status.nodes:
         code = node.message_code or compat.parse_node_message_code(node.message)
-        if node.state not in ("Ready", "Drained"):
+        if is_competing(node, status):
+            yield MonitoringPluginStatus.WARNING, f"{node.name} is on another side of the cluster that also serves"
+        elif node.state not in ("Ready", "Drained"):
             detail = f": {node.message}" if node.message and not is_waiting else ""
             yield MonitoringPluginStatus.WARNING, f"{node.name} is {node.state}{detail}"
         elif node.state == "Ready" and node.message and code != Code.CERTIFICATE_EXPIRING:

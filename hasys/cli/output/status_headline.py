@@ -10,6 +10,7 @@ from hasys.api.schema.service_state import (
     has_blocked_writes,
     is_down,
     is_failing_over,
+    is_retried_locally,
     is_serving,
     is_start_pending,
     list_lost_nodes,
@@ -126,6 +127,12 @@ def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
     cluster, lost = status.cluster, list_lost_nodes(status)
     if node := _find_cut_off_node(status):
         yield msg("headline.repair_network", "Repair the network of {node}.", node=node)
+    if failed := [group for group in status.groups if is_retried_locally(group, status)]:
+        yield msg(
+            "headline.fix_resource",
+            "Fix the failed resource. hasys then starts {names} again within a minute.",
+            names=_format_names(failed),
+        )
     if down := [group for group in status.groups if needs_recovery(group, status)]:
         yield _advise_recovery(down, status)
     elif lost and not (node or is_takeover_under_way(status) or cluster.rival or cluster.heir or cluster.behind):

@@ -14,7 +14,14 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import detection_of, format_time, seconds
 from hasys.api.schema.reasons import redundancy_reason
 from hasys.api.schema.replica_progress import describe_verification
-from hasys.api.schema.service_state import is_down, is_lone_survivor, is_serving, is_start_pending, list_lost_nodes
+from hasys.api.schema.service_state import (
+    is_competing,
+    is_down,
+    is_lone_survivor,
+    is_serving,
+    is_start_pending,
+    list_lost_nodes,
+)
 from hasys.cli.output import cluster_status_tables as tables
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument
@@ -34,6 +41,7 @@ _MAX_NODES = 8
 _CURRENT_STATES = ("Writing", "InStep", "Primary")
 _RESYNC_STATES = ("Joining", "Copying", "Rewinding")
 _NORMAL_MONITOR_STATES = ("Ok", "Waiting", "")
+_COMPETING = msg("overview.competing", "on the other side")
 
 
 def render_overview(
@@ -41,6 +49,7 @@ def render_overview(
 ) -> Stack:
     """Return the page. ``lists_parts`` adds the resources, monitors, backups and drills that are in order."""
     lost = {node.name for node in list_lost_nodes(status)}
+    lost |= {node.name for node in status.nodes if is_competing(node, status)}  # Their reports are as outdated.
     notes = [
         (group.name, note)
         for group in status.groups
@@ -98,7 +107,8 @@ def _summarize_nodes(status: api.StatusResponse) -> SummaryLine:
         items.append(Text(translate(msg("overview.ready_count", "{count} Ready", count=count)), "green"))
     for node in (node for node in status.nodes if not (is_large and node.state == "Ready")):
         remarks = ", ".join(filter(None, (translate(node.role) if node.role == "Witness" else "", node.site)))
-        items.append(Text.assemble((node.name, "bold"), f" ({remarks}) " if remarks else " ", styled_state(node.state)))
+        state = Text(translate(_COMPETING), "bold red") if is_competing(node, status) else styled_state(node.state)
+        items.append(Text.assemble((node.name, "bold"), f" ({remarks}) " if remarks else " ", state))
     return SummaryLine(items)
 
 
@@ -109,8 +119,8 @@ def _list_node_notes(status: api.StatusResponse) -> Iterator[tuple[str, str]]:
         yield node.name, tables.format_maintenance(node)
         if node.HasField("guard") and not node.guard.armed and node.state != "Lost":
             yield node.name, tables.GUARD_NOT_ARMED
-        if node.message_code == Code.CERTIFICATE_REFUSED:
-            continue  # Its message is a headline.
+        if node.message_code == Code.CERTIFICATE_REFUSED or is_competing(node, status):
+            continue  # A headline gives the cause.
         # These messages advise commands. The headline does so when one is needed, except for the loss of a site.
         is_advice = node.state == "Lost" and is_waiting
         if not is_advice and (node.message_code != Code.NO_LEADER or has_sites):

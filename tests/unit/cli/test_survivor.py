@@ -111,6 +111,40 @@ def test_recovery_is_advised_only_if_it_can_help(
     assert hasys("check").exit_code == 2
 
 
+@pytest.mark.parametrize(("mode", "is_advised"), [("Auto", False), ("Manual", True)])
+def test_recovery_is_not_advised_for_a_resource_that_the_survivor_retries(
+    hasys: Run, cluster: FakeCluster, mode: str, is_advised: bool
+) -> None:
+    cluster.view = survivor()
+    cluster.view.groups[0].phase, cluster.view.groups[0].failover_mode = "Failed", mode
+    output = hasys("status").stdout
+    assert has_message(output, "headline.recover_on", node="n1") == is_advised
+    assert has_message(output, "headline.fix_resource", names="crm") != is_advised
+
+
+@pytest.mark.parametrize("has_quorum", [False, True])
+def test_recovery_is_not_advised_without_a_server_for_the_group(
+    hasys: Run, cluster: FakeCluster, has_quorum: bool
+) -> None:
+    cluster.view = view = waiting("")
+    view.cluster.quorum, view.cluster.policy = has_quorum, ""
+    if has_quorum:
+        view.groups[0].nodes["n2"] = "Lost"
+    else:
+        view.nodes[0].role = "Witness"
+    output = hasys("status").stdout
+    assert "hasys recover" not in output + hasys("doctor", "crm").stdout
+    assert has_message(output, "headline.repair", names="n2")
+
+
+def test_server_that_has_also_continued_alone_is_not_called_down(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.view = view = survivor()
+    view.cluster.quorum, view.cluster.leader, view.cluster.rival = True, "n1", "n2"
+    output = hasys("status").stdout
+    assert has_message(output, "survivor.competing", leader="n1", node="n2")
+    assert not [word for word in ("is down", "Lost", "node replace") if word in output + hasys("check").stdout]
+
+
 def test_group_that_an_older_store_holds_is_running(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = waiting("")
     cluster.view.cluster.observed, cluster.view.groups[0].held_by = False, "n1"
