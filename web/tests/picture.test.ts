@@ -2,6 +2,7 @@ import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { describe, expect, test } from 'vitest'
 import { GroupNewsSchema } from '../src/generated/hasys/manager/v1/manager_pb'
 import { ClusterViewSchema, GroupViewSchema, NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
+import { getLostNodes } from '../src/state/alerts'
 import type { Status } from '../src/state/connectivity'
 import { getServerRows, matchesFilter } from '../src/state/monitoring'
 import { getPicture, type Picture } from '../src/state/picture'
@@ -134,7 +135,7 @@ describe('networks', () => {
     [
       'the heartbeat link of one of two nodes',
       [node('n1', 1, loses('n2')), node('n2', 2, loses('n1'), { linksDown: ['eth1'] })],
-      { heartbeat1: 'unknown', 'n1 heartbeat1': 'noPeer', 'n2 heartbeat1': 'noLink' },
+      { heartbeat1: 'noPeer', 'n2 heartbeat1': 'noLink' },
     ],
     [
       'a server',
@@ -191,11 +192,30 @@ describe('shapes', () => {
       public0: 'up',
       n1: 'online',
       'n1 public': 'connected',
+      'n1 heartbeat0': 'linkUp',
+      'n1 heartbeat1': 'linkUp',
       'n1 disk': 'primary',
     })
+    expect(words(cluster)).toMatchObject({ heartbeat0: 'noPeer', heartbeat1: 'noPeer' })
     expect(draw(cluster).sites[0]?.servers.map(({ figures }) => !!figures)).toEqual([true, false])
     expect(words(build(nodes, { ...group, active: '' }, view))['n1 disk']).toBe('unknown')
     expect(words(build([node('n1', 1), node('n2', 2)], group, view))['n1 heartbeat0']).toBe('unknown')
+  })
+
+  test.each([
+    ['', 'notNeeded'],
+    ['WritesPaused', 'unknown'],
+  ])('the router of a lone node with the reason "%s" is %s', (kind, word) => {
+    const nodes = [node('n1', 1), node('n2', 2, { state: 'Lost', figures: undefined })]
+    const group = { typedAlone: { kind: 'StandbysUnreachable' }, typedReason: { kind } }
+    const cluster = build(nodes, group, { quorum: false, observed: true, policy: 'gateway' })
+    expect(draw(cluster).tiebreakers[0]?.status.word).toBe(word)
+  })
+
+  test('a competing node is not called down', () => {
+    const cluster = build(trio({}, { state: 'Lost' }), {}, { rival: 'n2' })
+    expect(words(cluster).n2).toBe('competing')
+    expect(getLostNodes(cluster)).toEqual([])
   })
 
   test('a single node has no heartbeat network and no tiebreaker', () => {

@@ -54,8 +54,11 @@ export function getActiveNodes(view: GroupView): string[] {
     .sort()
 }
 
+/** Return the nodes that give no sign of life. A competing node is `Lost` too, but it is running. */
 export function getLostNodes(cluster: Cluster): string[] {
-  return [...cluster.nodes.values()].filter((node) => node.state === 'Lost').map((node) => node.name)
+  return [...cluster.nodes.values()]
+    .filter((node) => node.state === 'Lost' && node.name !== cluster.view?.rival)
+    .map((node) => node.name)
 }
 
 /** Return the other nodes of a running group if all of them are lost, which fully explains the missing standby. */

@@ -21,6 +21,8 @@ export interface Status {
 
 export const UNKNOWN: Status = { condition: 'silent', word: 'unknown' }
 const CONNECTED: Status = { condition: 'well', word: 'connected' }
+const LINK_UP: Status = { condition: 'well', word: 'linkUp' }
+const NO_PEER: Status = { condition: 'silent', word: 'noPeer' }
 const NO_LINK: Status = { condition: 'failed', word: 'noLink' }
 
 /** The connection of one node to one network. */
@@ -61,10 +63,12 @@ export function getWorstStatus(statuses: readonly Status[]): Status | undefined 
 
 /** Return the state of a network. It has failed only if it works for no node and fails for several. */
 export function getNetworkStatus(cables: readonly Cable[]): Status {
-  const conditions = cables.map((cable) => cable.status.condition)
+  // A link alone does not show that the network carries anything.
+  const conditions = cables.filter(({ status }) => status !== LINK_UP).map(({ status }) => status.condition)
   if (conditions.includes('well') || conditions.includes('degraded')) return { condition: 'well', word: 'up' }
   const failures = conditions.filter((condition) => condition === 'failed').length
-  return failures > 1 ? { condition: 'failed', word: 'networkDown' } : UNKNOWN
+  if (failures > 1) return { condition: 'failed', word: 'networkDown' }
+  return conditions.length < cables.length ? NO_PEER : UNKNOWN
 }
 
 /** Return the interfaces that a group's virtual IPs use on a node. */
@@ -176,7 +180,8 @@ function getPaths(cluster: Cluster, node: NodeView, network: number) {
 function getHeartbeatStatus(cluster: Cluster, node: NodeView, network: number): Status {
   if (hasNoLink(cluster, node, network)) return NO_LINK
   const paths = getPaths(cluster, node, network)
-  if (!paths.length) return { condition: 'silent', word: 'noPeer' }
+  if (!paths.length)
+    return getCurrentMetrics(cluster, node)?.addresses[node.addresses[network] ?? ''] ? LINK_UP : NO_PEER
   if (!cluster.view?.quorum) return UNKNOWN // Only a leader learns which paths are lost.
   const isIsolated = (member: NodeView) =>
     getPaths(cluster, member, network).every((path) => path.state !== 'healthy')

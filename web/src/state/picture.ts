@@ -81,7 +81,7 @@ export function getPicture(
   return {
     sites,
     storage: getStorage(cluster, view, names, stored?.resources ?? [], now),
-    tiebreakers: getTiebreakers(cluster, names),
+    tiebreakers: getTiebreakers(cluster, view, names),
   }
 }
 
@@ -122,6 +122,7 @@ function getMemberStatus(cluster: Cluster, node: NodeView | undefined): Status {
   const isNetworkFault =
     node.messageCode === 'PathFault' || Object.values(node.networks).includes(node.message)
   const note = node.message
+  if (node.name === cluster.view?.rival) return { condition: 'failed', word: 'competing' }
   if (node.state === 'Lost') {
     // Without a leader, the message only advises a replacement, which is a matter for the node's page.
     const cause = cluster.view?.quorum ? note : undefined
@@ -168,7 +169,15 @@ function getSite(
   }
 }
 
-function getTiebreakers(cluster: Cluster, groupNodes: readonly string[]): Tiebreaker[] {
+const NOT_NEEDED: Status = { condition: 'stopped', word: 'notNeeded' }
+
+/** Return whether the group's node has excluded its lost peer, after which it serves without the router. */
+function isServingAlone(cluster: Cluster, view: GroupView): boolean {
+  const isWaiting = ['WritesPaused', 'WritesBlocked'].includes(view.typedReason?.kind ?? '')
+  return isMeasured(cluster, view) && view.typedAlone?.kind === 'StandbysUnreachable' && !isWaiting
+}
+
+function getTiebreakers(cluster: Cluster, view: GroupView, groupNodes: readonly string[]): Tiebreaker[] {
   const members = [...cluster.nodes.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
   const tiebreakers = members
     .filter((node) => node.role === 'Witness' || (node.role === 'Voter' && !groupNodes.includes(node.name)))
@@ -182,6 +191,8 @@ function getTiebreakers(cluster: Cluster, groupNodes: readonly string[]): Tiebre
     )
   const policy = cluster.view?.policy
   if (policy !== 'arbiter' && policy !== 'gateway') return tiebreakers
+  if (policy === 'gateway' && isServingAlone(cluster, view))
+    return [...tiebreakers, { kind: 'router', name: '', status: NOT_NEEDED, heartbeatCables: [] }]
   // The message of an armed guard is its reason why the policy could not decide a takeover. Only a leader has it.
   const reports = members
     .filter((node) => node.role === 'Voter')
