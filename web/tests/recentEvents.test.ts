@@ -15,12 +15,13 @@ test('uncommitted events are listed by their time, and once after their commit',
   expect(getMessages(mergeEvents(live, stored))).toEqual(['ready', 'running', 'lost', 'applied'])
 })
 
-test('the event window has the newest events of all clusters, and no internal ones', () => {
+test('the event window has the newest events of all clusters, and no internal or routine ones', () => {
   const cluster = (id: string, ...events: Event[]) => {
     return { id, name: id, role: 'Viewer', error: '', nodes: new Map(), groups: new Map(), events }
   }
   const internal = { ...event('run', 9, 'e-3'), internal: true }
-  const shop = cluster('shop', event('a', 1, 'e-1'), event('c', 3, 'e-2'), internal)
+  const routine = { ...event('started', 9, 'e-4'), reason: 'ResourceStarted' }
+  const shop = cluster('shop', event('a', 1, 'e-1'), event('c', 3, 'e-2'), internal, routine)
   expect(getMessages(getLatestEvents([shop], 3))).toEqual(['c', 'a'])
   const latest = getLatestEvents([shop, cluster('lab', event('b', 2, 'e-1'), event('d', 4, 'e-2'))], 3)
   expect(getMessages(latest)).toEqual(['lab: d', 'shop: c', 'lab: b'])

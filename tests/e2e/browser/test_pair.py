@@ -70,6 +70,9 @@ def check_survivor(user: User, lost: str, survivor: str) -> None:
         expect(server).to_contain_text(text)
     for place, key in (("data", "picture.primary"), (user.text("picture.publicNetwork"), "picture.connected")):
         expect(picture.get_by_role("group", name=f"{survivor}: {place}", exact=True)).to_contain_text(user.text(key))
+    expect(picture).to_contain_text(user.text("picture.linkUp"))
+    expect(picture).to_contain_text(user.text("picture.notNeeded"))
+    expect(main).not_to_contain_text(user.text("protection.guard", node=survivor))
     check_page(user, "survivor-group")
 
     main.get_by_role("note").get_by_role("link").click()

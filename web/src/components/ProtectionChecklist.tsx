@@ -45,7 +45,8 @@ export function ProtectionChecklist({
     // Only a leader grants leases. Without one, a node serves by its policy or by an override.
     if (cluster.view?.quorum)
       checks.push([hasLease, t(hasLease ? 'protection.lease' : 'protection.noLease', { node: node.name })])
-    checks.push([isArmed, t(isArmed ? 'protection.guard' : 'protection.noGuard', { node: node.name })])
+    if (cluster.view?.quorum || !isArmed)
+      checks.push([isArmed, t(isArmed ? 'protection.guard' : 'protection.noGuard', { node: node.name })])
     const watchdog = node.guard?.watchdog
     const hasWatchdog = Boolean(watchdog && watchdog !== 'none')
     checks.push([

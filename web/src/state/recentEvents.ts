@@ -31,12 +31,22 @@ export function insertByTime(events: readonly Event[], others: readonly Event[])
   return result
 }
 
+/** The steps of an ordinary start or stop. Those of one failover would push its cause out of a short list. */
+const ROUTINE_STEPS = [
+  'GroupGranted',
+  'GroupPermitted',
+  'ResourceStarted',
+  'ResourceStopped',
+  'TickleAcksSent',
+]
+
 const mergeCache = new WeakMap<Cluster['events'], Event[]>()
 
 /** Return the newest events of all clusters. If there are several clusters, each message names its own. */
 export function getLatestEvents(clusters: readonly Cluster[], limit: number): Event[] {
   return clusters.reduce<Event[]>((latest, { id, name, events }) => {
-    const merged = mergeCache.get(events) ?? mergeEvents(events)
+    const merged =
+      mergeCache.get(events) ?? mergeEvents(events).filter(({ reason }) => !ROUTINE_STEPS.includes(reason))
     mergeCache.set(events, merged)
     const prefix = clusters.length > 1 ? `${name}: ` : ''
     const own = merged
