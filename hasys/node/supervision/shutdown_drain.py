@@ -81,14 +81,17 @@ async def _stop_remaining_groups(config: NodeConfig, on_progress: ProgressCallba
     try:
         async with guard.connect(config.guard_socket) as client:
             groups = [group["group"] for group in (await client.status())["groups"] if group["planned"]]
+        if not groups:
+            return True
+    except TimedOut:
+        groups = []  # The machine is busy, which must not cost the programs their stop. The agent waits for the guard.
     except HasysError:
         return False  # The agent acts on no group without its guard.
-    if not groups:
-        return True
     try:
         with closing(Notifier(os.environ.get("NOTIFY_SOCKET", ""))) as notifier:
             await stop_groups(config, _keep_systemd_waiting(notifier, systemd.DEFAULT_HAND_OVER_SECONDS, on_progress))
-        on_progress(msg("hand_over.stopped", "hand-over: no longer running: {names}", names=", ".join(groups)))
+        if names := ", ".join(groups):
+            on_progress(msg("hand_over.stopped", "hand-over: no longer running: {names}", names=names))
     except HasysError as error:
         on_progress(msg("hand_over.stop_failed", "hand-over: the groups did not stop in order: {error}", error=error))
         return False

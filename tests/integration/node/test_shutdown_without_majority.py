@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from hasys.config.node_yaml_parser import load
-from hasys.model.errors import HasysError
-from hasys.node.supervision import shutdown_drain
+from hasys.model.errors import HasysError, TimedOut
+from hasys.node.supervision import shutdown_drain, shutdown_stop
 from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster, web_group
 
@@ -61,3 +64,17 @@ def test_shutdown_waits_for_drain_only_while_it_has_majority_or_stops_groups(
 def test_stop_that_an_older_agent_has_begun_gets_its_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     elapsed = shutdown_time(cluster_dir, monkeypatch, majority=False, stop_seconds=40.0, is_old=True)
     assert elapsed == pytest.approx(40.0, abs=1.0)
+
+
+def test_groups_are_stopped_although_the_guard_answers_late(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The supervisor stops the guard next, which kills whatever is still running or frozen."""
+    config, stop_groups, lines = load(cluster_dir / "n1"), AsyncMock(), []
+
+    @asynccontextmanager
+    async def connect(_socket: Path) -> AsyncIterator[Mock]:
+        yield Mock(status=AsyncMock(side_effect=TimedOut("guard: no response")))
+
+    monkeypatch.setattr(shutdown_drain.guard, "connect", connect)
+    monkeypatch.setattr(shutdown_stop, "stop_groups", stop_groups)
+    assert virtual_time.run(shutdown_drain._stop_remaining_groups(config, lines.append))
+    stop_groups.assert_awaited_once()
