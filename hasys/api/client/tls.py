@@ -13,6 +13,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
 from hasys.util.certificate_validity import is_out_of_date
 from hasys.util.files import signature
+from hasys.util.tls import tls_context
 
 log = logging.getLogger(__name__)
 
@@ -37,11 +38,11 @@ class TlsIdentity:
 
     def __init__(self, ca: Path, certificate: Path, key: Path) -> None:
         """Read the files. Raise ``ConfigRefused`` if they are missing or do not match each other."""
-        self.paths = ca, certificate, key
         self._files = (("tls.ca", ca), ("tls.certificate", certificate), ("tls.key", key))
         self._lock = threading.Lock()
         self._last_signature = self._file_change_signatures()
-        self._pems = self._read()
+        self._pems, self.tunnel_context = self._read()
+        """The context is for the client's end of the API tunnel, so that a connection need not read the files."""
         self.version = 1
         """A counter that increases with every renewal."""
 
@@ -55,14 +56,14 @@ class TlsIdentity:
             if current == self._last_signature:
                 return False
             try:
-                pems = self._read()
+                pems, context = self._read()
             except ConfigRefused as e:
                 log.warning("keeping the previous certificate: %s", e)
                 self._last_signature = current
                 return False
             if current != self._file_change_signatures():  # replaced during the read; retry next time
                 return False
-            self._last_signature, self._pems = current, pems
+            self._last_signature, self._pems, self.tunnel_context = current, pems, context
             self.version += 1
             return True
 
@@ -95,13 +96,11 @@ class TlsIdentity:
     def _file_change_signatures(self) -> tuple[tuple[int, int, int] | None, ...]:
         return tuple(signature(path) for _, path in self._files)
 
-    def _read(self) -> tuple[bytes, bytes, bytes]:
+    def _read(self) -> tuple[tuple[bytes, bytes, bytes], ssl.SSLContext]:
         ca, certificate, key = (read_pem(field, path) for field, path in self._files)
         (_, ca_file), (_, certificate_file), (_, key_file) = self._files
         try:
-            probe = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            probe.load_cert_chain(certificate_file, key_file)
-            probe.load_verify_locations(ca_file)
+            context = tls_context(ca_file, certificate_file, key_file, server=False)
         except (ssl.SSLError, OSError) as e:
             names = f"{certificate_file}, {key_file}, {ca_file}"
             raise ConfigRefused(
@@ -112,7 +111,7 @@ class TlsIdentity:
                     cause=e.strerror or e,
                 )
             ) from None
-        return ca, certificate, key
+        return (ca, certificate, key), context
 
 
 def read_pem(field: str, path: Path) -> bytes:

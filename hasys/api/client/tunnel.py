@@ -28,7 +28,7 @@ from hasys.model.certificate_names import TUNNEL_SERVER_NAME
 from hasys.model.errors import HasysError
 from hasys.portable import IS_WINDOWS, sockets
 from hasys.util.certificate_validity import is_out_of_date, is_same_cluster
-from hasys.util.tls import cluster_protocol, peer_role, tls_context
+from hasys.util.tls import cluster_protocol, peer_role
 
 log = logging.getLogger(__name__)
 
@@ -145,7 +145,7 @@ class Tunnel:
 
     async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
         """Authenticate the store, and return whether the tunnel is needed."""
-        context = tls_context(*self._identity.paths, server=False)
+        context = self._identity.tunnel_context
         context.set_alpn_protocols([cluster_protocol(self._cluster_id)])
         await writer.start_tls(context, server_hostname=TUNNEL_SERVER_NAME)
         verdict = await reader.readexactly(1)
@@ -165,7 +165,6 @@ def peer_certificate(writer: asyncio.StreamWriter) -> bytes:
 
 def has_date_problem(identity: TlsIdentity, peer: bytes) -> bool:
     """Return whether this machine's clock is outside the validity period of a certificate of the connection."""
-    identity.reload()
     return identity.is_out_of_date() or is_out_of_date(peer)
 
 

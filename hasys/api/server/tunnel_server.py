@@ -40,6 +40,8 @@ from hasys.util.tls import peer_role
 
 MAX_PER_CERTIFICATE = 64
 """The number of tunnels that one caller may have. Further ones are closed."""
+READ_SECONDS = 2.0
+"""The time for reading the certificate of the server's own administrator. Meanwhile, a handshake's slot is taken."""
 _SHORT_NAMES = {"organizationName": "O", "organizationalUnitName": "OU", "commonName": "CN"}
 
 AuthContext = Mapping[str, tuple[bytes]]
@@ -75,11 +77,16 @@ class TunnelServer:
         )
         writer = asyncio.StreamWriter(transport, protocol, reader, loop)
         try:
-            pem = self._admit(writer, is_local=is_local)
+            pem, certificate = peer_certificate(writer), writer.get_extra_info("peercert")
+            await self._admit(pem, peer_role(certificate), is_local=is_local)
         except (OSError, HasysError) as error:
             transport.abort()
             raise ConnectionError(str(error)) from None
-        subject = _format_subject(writer.get_extra_info("peercert"))
+        except BaseException:
+            transport.abort()
+            raise
+        subject = _format_subject(certificate)
+        self._identity.reload()
         writer.write(DATES_REFUSED if has_date_problem(self._identity, pem) else DATES_ACCEPTED)
         task = loop.create_task(self._serve((reader, writer), {"x509_subject": (subject,), "x509_pem_cert": (pem,)}))
         self._relays[task] = pem
@@ -102,17 +109,19 @@ class TunnelServer:
                 task.cancel()
         await asyncio.gather(*self._relays, return_exceptions=True)
 
-    def _admit(self, writer: asyncio.StreamWriter, *, is_local: bool) -> bytes:
-        """Return the caller's certificate, or raise the reason to refuse it."""
-        pem, role = peer_certificate(writer), peer_role(writer.get_extra_info("peercert"))
+    async def _admit(self, pem: bytes, role: str, *, is_local: bool) -> None:
+        """Raise the reason to refuse a caller. Only an administrator needs the disk, which may hang."""
+        is_allowed = role == NODE
+        if role == ADMIN and is_local:
+            async with asyncio.timeout(READ_SECONDS):
+                is_allowed = await asyncio.to_thread(self._is_own_administrator, pem)
         self._issuers.check(pem)  # The CA may have been retired during the handshake.
         if IS_WINDOWS or self._is_closed:
             raise ConnectionError("this store has no API tunnel")
-        if role != NODE and not (role == ADMIN and is_local and self._is_own_administrator(pem)):
+        if not is_allowed:
             raise ConnectionError("the API tunnel is only for members and for this server's own administrator")
         if list(self._relays.values()).count(pem) >= MAX_PER_CERTIFICATE:
             raise ConnectionError("too many API tunnels")
-        return pem
 
     def _is_own_administrator(self, pem: bytes) -> bool:
         """A certificate with a fixed lifetime must end on its date, wherever it is installed."""
