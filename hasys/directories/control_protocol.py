@@ -308,6 +308,8 @@ class Event:
     """The node whose replica ``verdict`` concerns."""
     verdict: str = ""
     """``same`` if a comparison found no difference, ``different`` if the replica was dropped, and otherwise empty."""
+    is_expected: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether ``FilesSetAside`` is about a first copy, which ``DataQuarantined`` reports well enough."""
 
 
 ToWorker: TypeAlias = Settings | Promote | StoreReply | Stop | Verify | Freeze | Thaw

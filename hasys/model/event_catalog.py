@@ -638,7 +638,8 @@ _REASONS = (
     ),
     EventReason(
         "DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}",
-        meaning="hasys took data out of use and could not prove that it exists elsewhere, so it kept the data.",
+        meaning="hasys took data out of use and could not prove that it exists elsewhere, so it kept the data. "
+        "The event is Normal if the data is what a Standby had before it was set up.",
         advice="On that node, run `hasys data quarantine inspect ID`, and recover what you need. To put a whole "
         "directory or database back into service, run `hasys data restore GROUP --quarantine ID`. Then run "
         "`hasys data quarantine delete ID`.",

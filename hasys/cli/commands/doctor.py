@@ -265,7 +265,7 @@ def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
             count=len(entries),
         )
         yield Finding(
-            WARN,
+            GOOD if all(entry.origin.is_expected for entry in entries) else WARN,
             "quarantine",
             detail,
             msg(

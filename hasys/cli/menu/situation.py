@@ -33,7 +33,7 @@ def read_situation(config: NodeConfig | None) -> Situation:
         node=config.name,
         peers=tuple(member.name for member in config.members if member.name != config.name),
         stopped_roles=tuple(role for role, state, _, _ in process_rows(config) if state == "Stopped"),
-        quarantined=len(Quarantine(config.quarantine_index_dir).entries()),
+        quarantined=sum(not entry.origin.is_expected for entry in Quarantine(config.quarantine_index_dir).entries()),
     )
 
 

@@ -15,7 +15,7 @@ import os
 import shutil
 import time
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import asdict, fields, replace
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -48,6 +48,8 @@ class Origin:
     """The directory, file or device that held the data."""
     reason: str
     """One clause for the administrator, such as "its timeline diverged from that of n1"."""
+    is_expected: bool = False
+    """Whether the setup of a Standby has replaced data that hasys never served. This is no reason for a warning."""
 
 
 @value_class
@@ -348,7 +350,8 @@ def _new_id() -> str:
 def _parse_entry(entry_id: str, content: bytes) -> QuarantineEntry:
     """Return the entry in a record. Fields of later releases are ignored."""
     record: dict[str, Any] = json.loads(content)
-    origin = Origin(*(str(record["origin"][field.name]) for field in fields(Origin)))
+    texts = {name: str(record["origin"][name]) for name in ("kind", "group", "resource", "path", "reason")}
+    origin = Origin(**texts, is_expected=record["origin"].get("is_expected") is True)
     if not (location := Path(record["location"])).is_absolute():
         raise ValueError(f"location: {location}")
     covered_by = str(record.get("covered_by", ""))

@@ -45,6 +45,7 @@ from hasys.directories.worker.exclusion_overrides import (
     take_overrides,
     with_exclusions,
 )
+from hasys.directories.worker.first_copy import FirstCopy
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.receiver_background import ReceiverBackground
@@ -83,6 +84,7 @@ class Worker:
         self._settings: Settings | None = None
         self._opened: OpenReplica | None = None
         self._receiver: Receiver | None = None
+        self._first_copy: FirstCopy | None = None
         self._background: ReceiverBackground | None = None
         self._clones: CloneServer | None = None
         self._whole_copy = WholeCopy(self._loop, self._report_no_whole_copy)
@@ -208,6 +210,8 @@ class Worker:
             self._receiver.async_receiver.retry_failed_batch()
             self._schedule_batch_step()
             self._record_lag(in_background=True)
+        if self._first_copy is not None:
+            self._first_copy.update()
         self._sample_progress()
         self._report_state()
         self._check_clones()
@@ -489,6 +493,7 @@ class Worker:
         if not native.DISABLED_REASON and isinstance(self._loop.syncs, native.extension.Syncs):
             opened.enable_selective_sync(self._loop.syncs.count_failures)
         self._error = ""
+        self._first_copy = FirstCopy(opened.metadata_file)
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, spool)
         self._receiver.replicated_id = self._replicated_id_file.id
         background = self._background = ReceiverBackground(self._loop, opened.disks.values(), self._on_disk_failed)
@@ -515,7 +520,10 @@ class Worker:
     def _index_quarantined_backups(self) -> None:
         if self._opened is not None:
             register = partial(
-                resync_backup_quarantine_indexer.register_backups, self._opened.settings, self._opened.root_descriptors
+                resync_backup_quarantine_indexer.register_backups,
+                self._opened.settings,
+                self._opened.root_descriptors,
+                self._first_copy.backups if self._first_copy is not None else (),
             )
             self._loop.run_in_thread(register, self._on_backups_indexed)
 
@@ -542,7 +550,9 @@ class Worker:
         resolved = [(paths.get(name, name), backup) for name, _, backup in (item.partition("/") for item in backups)]
         places = ", ".join(f"{path}/{backup}" for path, backup in resolved)
         note = self._receiver.lost_bits.take_report() if self._receiver is not None else ""
-        self._agent.send(control_protocol.Event("FilesSetAside", concat(places, note) if note else places))
+        is_first = self._first_copy is not None and self._first_copy.claim(Path(*parts) for parts in resolved)
+        text = concat(places, note) if note else places
+        self._agent.send(control_protocol.Event("FilesSetAside", text, is_expected=is_first and not note))
         self._index_quarantined_backups()
 
     def _on_excluded_files_backed_up(self, directory: str, backup: str) -> None:

@@ -318,7 +318,7 @@ class Preparation:
             return
         needs = self._blueprint.needs
         reason = msg("preparation.quarantine_reason", "they differed from the files on {node}", node=needs.source)
-        origin = Origin("Group", needs.group, needs.group, os.path.commonpath(paths), reason)
+        origin = Origin("Group", needs.group, needs.group, os.path.commonpath(paths), reason, is_expected=True)
         sources, parent = {path.lstrip("/"): Path(path) for path in paths}, self._config.data_dir / "replaced-files"
         entry = Quarantine(self._config.quarantine_index_dir).copy(origin, sources, parent)
         self._report(

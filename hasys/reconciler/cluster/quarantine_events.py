@@ -70,7 +70,7 @@ class QuarantineReporter:
             cause=origin.reason,
         )  # fmt: skip
         event = pb.Event(
-            type=reason.severity.value,
+            type=(event_catalog.Severity.NORMAL if origin.is_expected else reason.severity).value,
             reason=reason.name,
             actor=f"agent/{self._node}",
             node=self._node,

@@ -88,6 +88,8 @@ def preserve(
     key = _verdict_cache_key(cluster, verdict, strays)
     if (verdict.keep is PreservationScope.NOTHING and not strays) or marker.preserved == key:
         return verdict
+    if is_new and control is not None and control.system_id != upstream.system_id:
+        writer = replace(writer, is_expected=True)
     if verdict.keep is PreservationScope.EVERYTHING and verdict.commits and not is_new:
         writer.save_diverged_cluster(verdict.reason, verdict.spans)
     elif verdict.keep is PreservationScope.EVERYTHING:

@@ -28,6 +28,8 @@ class QuarantineWriter:
     cluster: PostgresCluster
     group: str
     resource: str
+    is_expected: bool = False
+    """Whether the data is from before this node became a replica."""
 
     def save_database_cluster(self, reason: str, timeline: int | None = None, *, link: bool = False) -> None:
         """Save a copy of the whole cluster that can be started.
@@ -90,7 +92,7 @@ class QuarantineWriter:
     @contextmanager
     def _new_entry(self, path: Path, reason: str, size: int) -> Iterator[Path]:
         """Yield the empty directory of a new entry, which is complete when the block ends without an error."""
-        origin = Origin("PostgreSQL", self.group, self.resource, str(path), reason)
+        origin = Origin("PostgreSQL", self.group, self.resource, str(path), reason, self.is_expected)
         parent = self._parent
         if parent.is_symlink() and parent.lstat().st_uid != 0:
             raise PermanentError(

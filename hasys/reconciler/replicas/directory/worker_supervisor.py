@@ -871,7 +871,7 @@ class WorkerSupervisor:
                     log.info("%s: %s: %s", self.group, message.kind, message.text)
                 self._verification.on_message(message)
                 self._notify_and_report_status()
-                if message.kind in _REPORTED_EVENTS and (directories := self.directories()):
+                if message.kind in _REPORTED_EVENTS and not message.is_expected and (directories := self.directories()):
                     self._context.reporter.record_event(message.kind, ref_of(directories[0]), 0, message.text)
                 if message.kind == "DirectoriesEnded":
                     self.error = message.text

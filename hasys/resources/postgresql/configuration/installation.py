@@ -70,6 +70,7 @@ def install(
             files=", ".join(unique),
             node=publication.node,
         )
+        writer = replace(writer, is_expected=previous is None)
         writer.save_texts(layout.directory, reason, {name: present[name].text for name in unique})
     return new_state, local_files.write_merged(settings, own, merged)
 
