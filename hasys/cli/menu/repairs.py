@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from hasys.api.schema.service_state import is_failing_over, is_start_pending
+from hasys.api.schema.service_state import has_blocked_writes, is_failing_over, is_start_imminent
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
@@ -133,9 +133,11 @@ def _replica_repairs(group: api.GroupView, states: Mapping[str, str]) -> Iterato
 
 
 def _repairs_without_majority(situation: Situation, status: api.StatusResponse) -> Iterator[Repair]:
-    if any(map(is_start_pending, status.groups)):
+    if any(map(is_start_imminent, status.groups)):
         return
-    yield from (_recovery(group) for group in status.groups if not (group.held_by or is_failing_over(group)))
+    for group in status.groups:
+        if has_blocked_writes(group) or not (group.held_by or is_failing_over(group)):
+            yield _recovery(group)
     for peer in situation.peers if status.cluster.policy else ():
         label = msg("menu.repair_replace", "{node} does not respond: replace it if it is permanently lost", node=peer)
         warning = msg(

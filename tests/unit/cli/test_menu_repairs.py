@@ -80,3 +80,16 @@ def test_lone_node_is_offered_a_recovery_unless_it_serves_the_group() -> None:
 @pytest.mark.parametrize("status", [None, status_with(quorum=False, policy="safe", phase="Blocked", active="")])
 def test_stopped_node_is_started_before_its_peer_is_blamed(status: api.StatusResponse | None) -> None:
     assert offered(status, stopped_roles=("store",)) == [(("recover",), False)]
+
+
+@pytest.mark.parametrize(("seconds", "is_offered"), [(59, False), (60, True)])
+def test_distant_start_does_not_hold_back_the_recovery_of_another_group(seconds: int, is_offered: bool) -> None:
+    pending = {"typed_reason": {"kind": "StartPending"}, "starts_in": {"seconds": seconds}}
+    status = status_with(quorum=False, phase="FailingOver", **pending)
+    status.groups.add(name="erp", phase="Blocked")
+    assert offered(status) == [(("recover", "erp"), False)] * is_offered
+
+
+@pytest.mark.parametrize(("kind", "count"), [("WritesPaused", 0), ("WritesBlocked", 1)])
+def test_group_whose_writes_wait_for_an_operator_is_offered_a_recovery(kind: str, count: int) -> None:
+    assert len(offered(status_with(quorum=False, phase="Degraded", held_by="n2", typed_reason={"kind": kind}))) == count
