@@ -1,8 +1,9 @@
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
-import { GroupViewSchema, NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
+import { GroupViewSchema, NodeViewSchema, WhatIfResponseSchema } from '../src/generated/hasys/v1/api_pb'
 import { OperationSpec_Type as Type } from '../src/generated/hasys/v1/objects_pb'
 import {
+  explainRefusal,
   getGroupActions,
   getNodeActions,
   movesScheduledJobs,
@@ -118,4 +119,13 @@ test.each([
     { name: 'mail', active: 'n2', resources: [] },
   ]
   expect(movesScheduledJobs(spec, views as never)).toBe(expected)
+})
+
+test('a refusal that a checkbox can lift is explained without its flag', () => {
+  const message = 'n2 cannot take web; add a flag'
+  const explain = (fields: MessageInitShape<typeof WhatIfResponseSchema>) =>
+    explainRefusal(create(WhatIfResponseSchema, { refused: true, message, ...fields }))
+  expect(explain({ needs: 'acceptLoss', loss: 'its replica is outdated' })).toBe('its replica is outdated')
+  expect(explain({ needs: 'acceptMixture' })).toBe('')
+  expect([explain({}), explain({ needs: 'acceptLoss' })]).toEqual([message, message])
 })

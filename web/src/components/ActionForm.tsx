@@ -7,6 +7,7 @@ import { type GroupForecast, Operations, WhatIf, type WhatIfResponse } from '../
 import { useI18n } from '../i18n/format'
 import {
   type Action,
+  explainRefusal,
   getActionSubject,
   JOB_WAIT_MINUTES,
   movesScheduledJobs,
@@ -205,9 +206,6 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
   )
 }
 
-/** Matches the last clause of a refusal, which names the flag that the form offers as a checkbox. */
-const FLAG_ADVICE = /[;.] [^;.]*--accept-[^;]*$/
-
 /** Show the effects of the action as the cluster predicts them. */
 function Forecast({
   cluster,
@@ -226,7 +224,7 @@ function Forecast({
   if (response.refused)
     return (
       <Alert color="orange" title={t(response.needs ? 'action.needsConsent' : 'action.refused')}>
-        {response.needs ? response.message.replace(FLAG_ADVICE, '') : response.message}
+        {explainRefusal(response)}
       </Alert>
     )
   return (

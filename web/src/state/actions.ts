@@ -1,7 +1,7 @@
 // Pure functions that list the actions available for a group or node in its current state. The cluster checks
 // permissions and preconditions again.
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
+import type { GroupView, NodeView, WhatIfResponse } from '../generated/hasys/v1/api_pb'
 import { type OperationSpecSchema, OperationSpec_Type as Type } from '../generated/hasys/v1/objects_pb'
 import { isInHandover } from './adoption'
 
@@ -199,6 +199,14 @@ export function getNodeActions(view: NodeView): Action[] {
       adminOnly: true,
     })
   return actions
+}
+
+/**
+ * Return why an action is refused. If a checkbox would allow it, prefer the loss to the message, which advises a flag.
+ * The hint of the checkbox `acceptMixture` gives the reason itself, and a leader of 0.4.0 sends no loss.
+ */
+export function explainRefusal({ needs, loss, message }: WhatIfResponse): string {
+  return needs === 'acceptMixture' ? '' : loss || message
 }
 
 /** Add `risk` to the accepted risks, or remove it together with all risks accepted after it. */
