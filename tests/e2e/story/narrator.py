@@ -66,7 +66,7 @@ class Narrator:
             return False
 
         until(is_served, WAIT_SECONDS, "an answer to the client", every=0.5)
-        self.disagreements += [f"{title}: hasys status, during the takeover: {text}" for text in advice[:1]]
+        self._note(f"{title}: hasys status, during the takeover", advice[:1])
 
     def _confirm_past(self) -> None:
         """Check that each event of the earlier steps is still told once, and with its true time."""
@@ -79,7 +79,13 @@ class Narrator:
         for name, read in readers.items():
             if self._stage.manager.machine.on or read not in channels.NEED_MANAGER:
                 found = self._wait_for_agreement(read, truth, deadline - time.monotonic())
-                self.disagreements += [f"{title}: {name}: {text}" for text in found]
+                self._note(f"{title}: {name}", found)
+
+    def _note(self, source: str, found: Sequence[str]) -> None:
+        """Print disagreements at once, because a story is long, and they also explain a step that cannot be taken."""
+        for text in found:
+            self.disagreements.append(f"{source}: {text}")
+            print(self.disagreements[-1])
 
     def _wait_for_agreement(self, read: Reader, truth: Truth, timeout: float) -> list[str]:
         """Return the disagreements that remain at the timeout."""
@@ -104,6 +110,8 @@ def assert_true_story(stage: Stage, steps: Sequence[Step]) -> None:
         for number, step in enumerate(steps, start=1):
             narrator.take(f"step {number}, {step.__name__.replace('_', ' ')}", step)
     finally:
-        print(*narrator.disagreements, sep="\n")  # They also explain a step that could not be taken.
+        print(*(f"{time.ctime(mail.received)} {mail.subject}" for mail in stage.inbox.received), sep="\n")
+        records = sorted(stage.syslog.read(), key=lambda record: record.time)
+        print(*(f"{time.ctime(record.time)} {record.reason}: {record.text}" for record in records), sep="\n")
     stage.watch.assert_never_two(began)
     assert not narrator.disagreements, "\n".join([*narrator.disagreements, stage.cluster.diagnostics()])
