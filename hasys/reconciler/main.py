@@ -68,6 +68,7 @@ from hasys.reconciler.replicas.interfaces import (
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
+from hasys.resources.driver import State
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.resources.registry import DriverFactory
 from hasys.resources.virtual_ip.busy_connections import read_activity
@@ -386,7 +387,8 @@ class Agent(Components):
         if group is None:
             group = self.groups[name] = GroupReconciler(name, self.context)
         delay = await group.reconcile()
-        self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
+        is_up = {condition.state for condition in group.conditions.values()} == {State.RUNNING}
+        self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension, is_up=is_up)
         self.roles.reconcile(name, is_stopped=group.is_stopped, is_serving=bool(group.serving_epoch))
         if group.serving_epoch and self.guard.is_connected and self.has_tiebreaker:
             await self.standalone_flag.reconcile(name, self.guard.session)

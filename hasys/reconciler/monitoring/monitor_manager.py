@@ -83,12 +83,16 @@ class _RunningMonitor:
     """The task that runs one monitor."""
 
     key: tuple[str, int, int]
-    """The UID, generation and epoch for which the task was started."""
+    """The UID, generation and epoch for which the task runs."""
     scope: anyio.CancelScope
     since: float
     task: MonitorTask | None = None
     is_undecided: bool = False
     """Whether this is a tracking monitor without a first result, until which the group must not fail back here."""
+
+    @property
+    def epoch(self) -> int:
+        return self.key[2]
 
 
 class MonitorManager:
@@ -100,6 +104,8 @@ class MonitorManager:
         self._tasks = tasks
         self._check_factory = CheckFactory()
         self._running: dict[tuple[str, str], _RunningMonitor] = {}
+        self._up_epochs: dict[str, int] = {}
+        """The serving epoch of each group whose resources were all running at the last call of :meth:`reconcile`."""
         self._metrics: dict[tuple[str, str], mpb.MonitorFigure] = {}
         self._host_metrics = HostMetrics()
         self.last_metrics: mpb.NodeFigures | None = None
@@ -107,12 +113,15 @@ class MonitorManager:
         self._confirmed_version = 0
         """The version of this node's Node object that was last confirmed to the leader."""
 
-    def reconcile(self, group: str, serving_epoch: int, suspension: Supervision = Supervision.NORMAL) -> None:
+    def reconcile(
+        self, group: str, serving_epoch: int, suspension: Supervision = Supervision.NORMAL, *, is_up: bool = False
+    ) -> None:
         """Start and stop the monitors of one group.
 
         ``serving_epoch`` is the epoch under which it came up here, or 0. Unless ``suspension`` is ``NORMAL``, none of
-        the monitors runs.
+        the monitors runs. ``is_up`` says that all of the group's resources are running.
         """
+        serving_epoch = self._follow_epoch(group, serving_epoch, is_up=is_up)
         monitors = self._deps.cache.monitors(group)
         desired = {
             name: key
@@ -138,6 +147,23 @@ class MonitorManager:
                 self._start(monitor, desired[name])
             else:
                 self._report_current_verdict(monitor)  # The cache may have been relisted.
+
+    def _follow_epoch(self, group: str, serving_epoch: int, *, is_up: bool) -> int:
+        """Return the epoch of the group's monitors. They keep running if only the epoch changes, as after a takeover.
+
+        New tasks would report the first response or a failure again, or miss the end of a failure.
+        """
+        previous = self._up_epochs.pop(group, 0)
+        if not is_up:
+            return serving_epoch
+        assignment = self._deps.cache.groups.get(group, pb.Group()).status.assignment
+        if previous and assignment.node == self._deps.node and assignment.epoch > previous and not assignment.stopped:
+            serving_epoch = serving_epoch or previous  # The guard has yet to permit the new epoch.
+            for (owner, _), running in self._running.items():
+                if (owner, running.epoch) == (group, previous):
+                    running.key = (*running.key[:2], serving_epoch)
+        self._up_epochs[group] = serving_epoch
+        return serving_epoch
 
     def has_failed_monitor(self, group: str) -> bool | None:
         """Return whether a monitor with ``on: All`` calls for a failover here, or None if one has no result yet."""
@@ -254,7 +280,7 @@ class MonitorManager:
             self._tasks.start_soon(self.send_metrics)
 
     async def _run_monitor(self, monitor: pb.Monitor, running: _RunningMonitor) -> None:
-        group, name, epoch = monitor.metadata.group, monitor.metadata.name, running.key[2]
+        group, name = monitor.metadata.group, monitor.metadata.name
         ref = Ref("Monitor", group, name)
         spec = with_defaults(monitor.spec)
         environment = {"HASYS_NODE": self._deps.node, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
@@ -264,11 +290,11 @@ class MonitorManager:
         check_context = CheckContext(group, name, commands, self._agent_state, self._deps.node, environment)
         callbacks = MonitorCallbacks(
             on_verdict=lambda verdict: self._report_verdict(ref, running),
-            record_event=lambda reason, cause: self._deps.reporter.record_event(reason, ref, epoch, cause),
+            record_event=lambda reason, cause: self._deps.reporter.record_event(reason, ref, running.epoch, cause),
             on_first_success=lambda: self._on_first_success(ref, monitor, running),
             on_value=lambda value, unit: self._record_metric(ref, value, unit),
-            restart=lambda: self._run_restart_action(ref, epoch, spec.restart, environment),
-            is_starting=lambda: self._is_resource_starting(group, spec.restart.resource, epoch),
+            restart=lambda: self._run_restart_action(ref, running.epoch, spec.restart, environment),
+            is_starting=lambda: self._is_resource_starting(group, spec.restart.resource, running.epoch),
         )
         with running.scope:
             try:
@@ -296,7 +322,7 @@ class MonitorManager:
 
     def _on_first_success(self, ref: Ref, monitor: pb.Monitor, running: _RunningMonitor) -> None:
         """Record the first response of the service after a start, but not after a mere restart of the agent."""
-        epoch, stored = running.key[2], self._stored_result(ref)
+        epoch, stored = running.epoch, self._stored_result(ref)
         is_already_reported = (stored.epoch, stored.state) == (epoch, MonitorState.OK.value)
         if epoch and monitor_type(monitor.spec) in SERVICE_CHECKS and not is_already_reported:
             took = anyio.current_time() - running.since

@@ -91,6 +91,30 @@ async def test_active_monitor_runs_while_group_is_serving_here(tmp_path: Path) -
         assert harness.reported_results()[2:] == ["Waiting@5", "Ok@5"]
 
 
+@pytest.mark.parametrize(("is_up", "failures"), [(True, 1), (False, 2)])
+async def test_monitor_keeps_its_result_if_only_the_epoch_changes(tmp_path: Path, is_up: bool, failures: int) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor())
+        harness.manager.reconcile("web", 2, is_up=True)
+        await anyio.sleep(FIRST_CHECK_SECONDS)
+        harness.agent.put(group(NODE, 3))
+        for epoch in (0, 3):
+            harness.manager.reconcile("web", epoch, is_up=is_up or bool(epoch))
+            await anyio.sleep(FIRST_CHECK_SECONDS)
+        assert harness.reported_results()[-1] == "Failed@3"
+        assert harness.agent.store.events().count("MonitorFailed") == failures
+
+
+async def test_monitor_ends_before_the_resources_of_a_group_that_moves_away(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor())
+        harness.manager.reconcile("web", 2, is_up=True)
+        harness.agent.put(group("n2", 3))
+        harness.manager.reconcile("web", 0, is_up=True)
+        await anyio.sleep(FIRST_CHECK_SECONDS)
+        assert "MonitorFailed" not in harness.agent.store.events()
+
+
 async def test_suspended_monitor_neither_fails_nor_restarts(tmp_path: Path) -> None:
     async with running_monitors(tmp_path) as harness:
         harness.agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
