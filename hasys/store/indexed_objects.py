@@ -32,6 +32,9 @@ class EventList:
         """Iterate over the events as of this call. Later changes do not affect the iterator."""
         return map(_unpack, list(self._events.values()))
 
+    def __reversed__(self) -> Iterator[pb.Object]:
+        return map(_unpack, reversed(self._events.values()))
+
     def get(self, name: str) -> pb.Object | None:
         stored = self._events.get(name)
         return None if stored is None else _unpack(stored)

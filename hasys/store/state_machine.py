@@ -96,6 +96,10 @@ class ClusterStateMachine:
             recent = recent[-limit:]
         return objects + recent
 
+    def iterate_newest_events(self) -> Iterator[pb.Object]:
+        """Iterate from the newest event to the oldest. No command may be applied meanwhile."""
+        return reversed(self._store.events)
+
     def count(self, kind: str) -> int:
         return len(self._store.events if kind == "Event" else self._store.by_kind(kind))
 

@@ -16,6 +16,7 @@ from hasys.model import event_catalog
 from hasys.model.coded_messages import encode_codes
 from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite, StandbyDrop
+from hasys.store.leader.repeated_starts import is_repeated_start
 from hasys.store.limits import MAX_EVENT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -62,7 +63,9 @@ def build_command(
         command.mutations.add(put_status=obj)
     for step in change.steps:
         if isinstance(step, Event):
-            command.mutations.add(record=build_event(step, now, clock))
+            event = build_event(step, now, clock)
+            event.internal = event.internal or is_repeated_start(event, machine)
+            command.mutations.add(record=event)
     return command
 
 

@@ -1,0 +1,45 @@
+"""Test which ``GroupRunning`` of a leader is hidden from people after it has adopted a takeover."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.placement.decision import Change, Event
+from hasys.store.leader.decision_writer import build_command
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1.store_pb2 import Mutation
+from tests.support.store.builders import CommandLog
+
+
+def event(reason: str, time: int, epoch: int = 2, *, is_observed: bool = True) -> pb.Event:
+    return pb.Event(
+        reason=reason, regarding={"kind": "Group", "name": "web"}, node="n1", epoch=epoch, time={"seconds": time},
+        id=f"id{time}" if is_observed else "", actor="agent/n1" if is_observed else "controller",
+    )  # fmt: skip
+
+
+TAKEOVER = (event("FailoverStarted", 10), event("GroupRunning", 12))
+ADOPTION = event("OathAdopted", 100, 3, is_observed=False)
+
+
+@pytest.mark.parametrize(
+    ("committed", "is_hidden"),
+    [
+        pytest.param((*TAKEOVER, ADOPTION), True, id="nothing has happened"),
+        pytest.param((ADOPTION, *TAKEOVER), True, id="the takeover is committed late"),
+        pytest.param((ADOPTION,), False, id="an older agent has recorded nothing"),
+        pytest.param((TAKEOVER[0], ADOPTION), False, id="the group had not started"),
+        pytest.param((TAKEOVER[1], ADOPTION), False, id="an operator has forced it"),
+        pytest.param((*TAKEOVER, event("GroupFailed", 50), ADOPTION), False, id="it has failed since"),
+        pytest.param((*TAKEOVER, ADOPTION, event("ResourceStopped", 101)), False, id="a resource was replaced"),
+        pytest.param((event("GroupBlocked", 99, 1, is_observed=False), *TAKEOVER, ADOPTION), False, id="blocked"),
+        pytest.param((*TAKEOVER, ADOPTION, event("GroupDegraded", 200, 3, is_observed=False)), False, id="later"),
+    ],
+)
+def test_start_is_hidden_only_if_the_node_has_told_it(committed: tuple[pb.Event, ...], is_hidden: bool) -> None:
+    log = CommandLog()
+    assert log.apply(*(Mutation(record=item) for item in committed)).done
+    running = Event("GroupRunning", "web is running on n1", "web", "n1", 3)
+    command = build_command(Change("Group", "web", (running,)), log.machine)
+    assert command is not None
+    assert [mutation.record.internal for mutation in command.mutations] == [is_hidden]
