@@ -113,7 +113,7 @@ def operator_recovers(stage: Stage) -> Effect:
     result = stage.run("recover", "--yes", timeout=WAIT_SECONDS)
     assert result.status == 0, result.out + result.err
     stage.active = stage.machine.name
-    return Effect(is_outage=True, tolerated=("FailoverStarted",))
+    return Effect(is_outage=True, tolerated=("FailoverStarted", "NodeLost"))  # The operator confirms the loss.
 
 
 # ---------------------------------------------------------------- Planned work
