@@ -80,7 +80,7 @@ class ConditionMonitor:
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
             current = _open_alert_reason(problems := problems_of(subject, ""))
             condition = _next_condition_for_subject(cluster, subject, current, problems)
-            if condition is not None and condition.reason != current:
+            if condition is not None and (condition.reason != current or _has_worsened(cluster, condition, problems)):
                 changes[subject] = condition
                 has_new_alert = has_new_alert or not current
             elif subject and current and not cluster.outages.is_quorum_lost:
@@ -167,6 +167,21 @@ def _is_confirmed_down(cluster: WatchedCluster, group: TrackedGroup | None) -> b
         group is not None
         and group.state is GroupState.DOWN
         and cluster.outages.reachability is Reachability.NO_MAJORITY
+    )
+
+
+def _has_worsened(cluster: WatchedCluster, condition: Condition, problems: Mapping[str, str]) -> bool:
+    """Return whether an open warning must be raised again as critical.
+
+    A group must be down for that, because a node that boots also responds for a while without an observation.
+    """
+    severity = condition.severity or manager_event_reasons.SEVERITIES[condition.reason]
+    return (
+        severity == Severity.CRITICAL
+        and any(
+            problem_reason(key) == condition.reason and grade == Severity.WARNING for key, grade in problems.items()
+        )
+        and any(group.state is GroupState.DOWN and not group.stopped for group in cluster.outages.groups.values())
     )
 
 
