@@ -14,7 +14,7 @@ from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_non_transition_events
 from hasys.manager.history.outage_correction import correct_periods_from_events, event_time
-from hasys.manager.outages.tracker import NO_MAJORITY, GroupState, GroupStatePeriod
+from hasys.manager.outages.tracker import GroupState, GroupStatePeriod, is_missing_majority
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
@@ -154,7 +154,7 @@ def _overlay_observed_period(intervals: Sequence[ServingInterval], period: Group
                 continue
             touches = period.begin <= part.begin <= period.end
             if touches and result and _is_unplanned_downtime(result[-1]) and _is_unplanned_downtime(part):
-                is_explained = part.reported and result[-1].cause == NO_MAJORITY
+                is_explained = part.reported and is_missing_majority(result[-1].cause)
                 result[-1] = replace(part if is_explained else result[-1], begin=result[-1].begin, end=part.end)
             else:
                 result.append(part)

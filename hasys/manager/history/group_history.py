@@ -284,9 +284,8 @@ def _outage_timeline(alert: pb.Event, intervals: Sequence[ServingInterval]) -> T
         TimelineMark((item.begin - origin) / 1e6, (item.end - origin) / 1e6, "", item.cause, GROUP_DOWN)
         for item in intervals
     )
-    return Timeline(
-        event_group(alert), 0, "outage", "", "", get_prose(alert, "cause"), "", origin * 1000, 0.0, marks, ()
-    )
+    cause = get_prose(alert, "cause") or next((item.cause for item in intervals), "")
+    return Timeline(event_group(alert), 0, "outage", "", "", cause, "", origin * 1000, 0.0, marks, ())
 
 
 def _extend_span_to_outage_events(span: TimeSpan, observed: Mapping[str, Sequence[GroupStatePeriod]]) -> TimeSpan:

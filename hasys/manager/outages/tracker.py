@@ -109,6 +109,11 @@ class TrackedGroup:
         return self.periods[-1].state if self.periods else None
 
 
+def is_missing_majority(cause: str) -> bool:
+    """Return whether a period's cause is the lack of a majority, with or without the node whose loss led to it."""
+    return cause.endswith(NO_MAJORITY)
+
+
 def is_serving(view: api.GroupView) -> bool:
     """Return whether a status with a majority shows that clients can use the group."""
     return view.phase in SERVING_PHASES and (bool(view.active) or not view.nodes)
@@ -341,6 +346,10 @@ class OutageTracker:
     def _on_group_down(self, name: str, group: TrackedGroup, responses: dict[str, api.StatusResponse]) -> None:
         """Record that no member reports the group as serving."""
         cause = NO_MAJORITY if responses else UNREACHABLE
+        if self.has_survivor and group.holder and group.holder not in responses:
+            cause = msg(
+                "availability.holder_down", "{node} is down, and the cluster has no majority", node=group.holder
+            )
         self._enter_state(group, GroupState.DOWN, self._estimate_state_start(group), cause)
         if group.interrupted or not responses:
             return

@@ -21,6 +21,7 @@ from hasys.manager.notifications.outbox import OutboxEntry, SendDecision
 from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.outages.no_quorum_polling import UncommittedEventPoller, merge_responses
 from hasys.manager.outages.tracker import OutageTracker
+from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unknown
 from hasys.v1 import api_pb2 as api
@@ -164,6 +165,29 @@ async def test_group_that_is_not_taken_over_is_critical(pair: Pair) -> None:
     await pair.observe("NodeLost", node="n2")
     await pair.advance(8)
     assert pair.take_subjects() == ["[Critical] n2 is down since 12:00. web is down. - factory"]
+
+
+async def test_interruption_without_a_takeover_names_the_failed_server(pair: Pair) -> None:
+    await pair.begin()
+    pair.show_survivor("Blocked")
+    await pair.advance(20)
+    ((_, cause),) = await pair.list_interruptions()
+    assert cause == "n2 is down, and the cluster has no majority"
+    assert [move.cause for move in await pair.list_moves()] == [cause]
+    assert not re.search("[a-z]{2}", translate_text(str.__str__(cause), "ko"))  # It is stored without its codes.
+
+
+@pytest.mark.parametrize("is_observed", [True, False])
+async def test_warning_is_followed_by_a_critical_alert_when_the_group_goes_down(pair: Pair, is_observed: bool) -> None:
+    await pair.begin()
+    await pair.take_over()
+    await pair.advance(20)
+    assert [subject.split()[0] for subject in pair.take_subjects()] == ["[Warning]"]
+    pair.show_survivor("Blocked")
+    pair.clusters[0].status.cluster.observed = is_observed
+    await pair.advance(400, 2)
+    assert [subject.split()[0] for subject in pair.take_subjects()] == ["[Critical]"]
+    assert list(pair.store.open_problems("c1", "").values()) == ["Warning" if is_observed else "Critical"]
 
 
 async def test_blocked_writes_are_critical(pair: Pair) -> None:
