@@ -160,7 +160,9 @@ class TwoNodeTakeover:
             lease = self._gateway.lease
             until_takeover = SILENCE_TTLS * lease.ttl - silence if lease.has_echoes(now) else _DISTANT_PAST
         else:
-            until_takeover = holder.isolation_timeout - silence + (holder.ttl if self._locks is not None else 0.0)
+            until_takeover = holder.isolation_timeout - silence
+            if self._locks is not None:  # The claim is made only then, and must outlast the peer's lock.
+                until_takeover += holder.claim_table.lifetime + holder.ttl
         wanted = {*(self.ready_groups(now) or ()), *holder.locks.claims} & self.standbys.keys()
         starts = {group: until_takeover + self.standbys[group].outlives for group in wanted}
         needs_lock = holder.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK)

@@ -5,12 +5,17 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.guard.fence_plan_entries import Address, AddressEntry
 from hasys.guard.protocol import Plan, Standby, StandbyGroup, parse_request, request_to_json
+from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StateFile, StoredOverride
+from hasys.guard.two_node_takeover import TwoNodeTakeover
+from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
 from hasys.model.network_faults import FaultLevel, InterfaceFault
@@ -53,6 +58,23 @@ def test_takeover_starts_after_isolation_timeout_and_survives_power_loss(
     assert standby.guard.persistent_state.tokens == {"web": epoch}
     standby.disk.complete()
     assert standby.disk.content == {"web": epoch}
+
+
+def test_takeover_by_the_arbiter_is_announced_with_its_true_time() -> None:
+    harness = TokenHarness({}, policy="arbiter")
+    locks = ArbiterLocks(harness.holder, up_to_date=True)
+    takeover = TwoNodeTakeover(GuardState(PersistentState(), Mock(), lambda state: None), harness.holder, locks)
+    takeover.standbys, locks.standbys = {"web": StandbyGroup(5)}, {"web": 0.0}
+    peer = ClaimBlock("n2", 1, 1, locks.claim_table.lifetime, {"web": LockClaim(1, owned=True)})
+    announced = []
+    for _ in range(200):
+        harness.advance_isolated(0.1 * TIMING.ttl)
+        block = locks.next_claims_to_write(now := harness.loop.time)
+        locks.on_round(DiskRound(block, now, block, peer), now)
+        if locks.won_groups(now):
+            break
+        announced += [now + seconds for seconds in takeover.estimate_starts(now).values()]
+    assert (min(announced), max(announced)) == pytest.approx((now, now), abs=TIMING.ttl)
 
 
 def test_standby_is_ready_only_after_it_has_met_a_leader(standby: TokenHarness) -> None:
