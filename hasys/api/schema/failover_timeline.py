@@ -8,6 +8,7 @@ changed during the timeline; the differences between those leaders' wall clocks 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
@@ -109,6 +110,11 @@ class Timeline:
     """The members whose clocks dated the marks. An empty name stands for the reporting node's own clock."""
 
     @property
+    def key(self) -> tuple[str, int, int]:
+        """The result of :func:`timeline_key` for the starting event."""
+        return self.group, self.epoch, self.start_ns + round(self.decided * 1e9)
+
+    @property
     def ended_at(self) -> float | None:
         """The time at which the group was known to run or to have failed. None while the transition is in progress."""
         return next((mark.end for mark in self.marks if mark.reason in END_REASONS), None)
@@ -134,6 +140,11 @@ def build_timelines(events: Iterable[pb.Event]) -> list[Timeline]:
     return sorted(result, key=lambda entry: entry.start_ns)
 
 
+def timeline_key(begin: pb.Event) -> tuple[str, int, int]:
+    """Return what identifies the timeline of a starting event. A survivor that reboots starts the same epoch again."""
+    return _group_name(begin), begin.epoch, _time_ns(begin)
+
+
 def list_starts(events: Iterable[pb.Event]) -> list[pb.Event]:
     """Return the events of one group that begin a timeline."""
     starts = [event for event in events if event.reason in START_REASONS and event.regarding.kind == "Group"]
@@ -143,6 +154,11 @@ def list_starts(events: Iterable[pb.Event]) -> list[pb.Event]:
 def is_takeover(event: pb.Event) -> bool:
     """Return whether the event begins an assignment that one of two nodes has decided by itself."""
     return event.reason in ("FailoverStarted", "RestartOnNode") and event.actor.startswith("agent/")
+
+
+def _is_lone_restart(event: pb.Event) -> bool:
+    """Return whether one of two nodes has started its own group again. Its epoch may have had an earlier start."""
+    return is_takeover(event) and event.reason == "RestartOnNode"
 
 
 def continues_takeover(event: pb.Event, starts: Iterable[pb.Event]) -> bool:
@@ -204,7 +220,14 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
 def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event]:
     """Return the group's events that led to the starting event ``begin`` or followed from it."""
     old_node, old_epoch = _previous_active_and_epoch(begin, events)
-    related = [event for event in events if _belongs_to_timeline(event, begin, old_node, old_epoch)]
+    restarts = (_time_ns(event) for event in events if _is_lone_restart(event) and event.epoch == begin.epoch)
+    since = _time_ns(begin) if _is_lone_restart(begin) else 0
+    until = min((time for time in restarts if time > _time_ns(begin)), default=math.inf)
+    related = [
+        event
+        for event in events
+        if _belongs_to_timeline(event, begin, old_node, old_epoch) and since <= _time_ns(event) < until
+    ]
     ended = min((_time_ns(event) for event in related if event.reason in END_REASONS), default=None)
     if ended is None:
         return related
@@ -214,6 +237,8 @@ def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event
 
 def _previous_active_and_epoch(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
     """Return the node that had the group before, and the newest earlier epoch that any event mentions."""
+    if _is_lone_restart(begin):
+        return begin.node, 0
     earlier = [
         e for e in events if 0 < e.epoch < begin.epoch and e.node and e.reason in (*START_REASONS, *_NEW_EPOCH_REASONS)
     ]

@@ -15,7 +15,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
 from hasys.api.schema.event_filter import EVENT_TYPES, compile_filter
-from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines
+from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines, timeline_key
 from hasys.api.schema.internal_commands import is_internal
 from hasys.api.schema.json_output import event_json
 from hasys.api.schema.kinds import metadata, wrap
@@ -344,9 +344,9 @@ async def _show_history(
             file.write(render_svg(recent))
         if str(svg) == "-":
             return
-    by_epoch = {(timeline.group, timeline.epoch): timeline for timeline in recent}
+    timelines = {timeline.key: timeline for timeline in recent}
     rows = [(_start_time(operation), _operation_json(operation)) for operation in operations]
-    rows += [(event.time, _history_event_json(event, by_epoch)) for event in changes]
+    rows += [(event.time, _history_event_json(event, timelines)) for event in changes]
     rows = sorted(rows, key=lambda row: str(row[1]["time"]))[-limit:]
     if output == "json":
         print_json([row for _, row in rows])
@@ -380,9 +380,9 @@ def _operation_json(operation: pb.Operation) -> dict[str, Any]:
     }
 
 
-def _history_event_json(event: pb.Event, by_epoch: Mapping[tuple[str, int], Timeline]) -> dict[str, Any]:
+def _history_event_json(event: pb.Event, timelines: Mapping[tuple[str, int, int], Timeline]) -> dict[str, Any]:
     group = event.regarding.group or (event.regarding.name if event.regarding.kind == "Group" else "")
-    timeline = by_epoch.get((group, event.epoch)) if event.reason in START_REASONS else None
+    timeline = timelines.get(timeline_key(event)) if event.reason in START_REASONS else None
     return {
         "time": format_time(event.time),
         "group": group,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
+from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline, timeline_key
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
@@ -94,7 +94,7 @@ def compute_availability(
     )
     begin = min([span.begin, *(event_time(event) for event in events[:1])])
     intervals: list[ServingInterval] = []
-    timelines = {timeline.epoch: timeline for timeline in group_timelines(events)}
+    timelines = {timeline.key: timeline for timeline in group_timelines(events)}
     segments = list(_split_at_gaps(TimeSpan(begin, span.end), gaps))
     for segment in segments:
         segment_events = [event for event in events if segment.begin <= event_time(event) < segment.end]
@@ -185,7 +185,7 @@ def compute_node_downtime(events: Iterable[pb.Event], span: TimeSpan) -> list[Se
 
 
 def _intervals_from_events(
-    events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[int, Timeline]
+    events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[tuple[str, int, int], Timeline]
 ) -> list[ServingInterval]:
     """Split a time span with a complete event history into intervals in which the group did or did not serve.
 
@@ -211,7 +211,7 @@ def _intervals_from_events(
         elif event.reason == DELETED_REASON:
             switch(time, None)
         elif is_move_start(event):
-            timeline = timelines.get(event.epoch)
+            timeline = timelines.get(timeline_key(event))
             if current.serving and timeline is not None and (downtime := outage_range(timeline)) is not None:
                 is_planned = not is_caused_by_failure(timeline) and (timeline.kind == "move" or _is_user_action(event))
                 switch(

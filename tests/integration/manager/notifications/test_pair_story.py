@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.schema.failover_timeline import build_timelines
+from hasys.api.schema.failover_timeline import build_timelines, list_starts, timeline_key
 from hasys.api.schema.failure_history import FailureHistory
 from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.database import Database
@@ -270,6 +270,29 @@ async def test_reboot_of_the_survivor_has_its_own_row(pair: Pair) -> None:
     await pair.advance(10)
     rows = [(move.kind, move.outage.seconds) for move in await pair.list_moves()]
     assert rows == [("failover", pytest.approx(7, abs=1)), ("outage", pytest.approx(20, abs=1))]
+
+
+async def test_takeover_that_is_repeated_after_a_reboot_does_not_replace_the_failover(pair: Pair) -> None:
+    await pair.begin()
+    await pair.take_over()
+    before = await pair.list_interruptions()
+    await pair.advance(20)
+    pair.clusters[0].error = "no server responds"
+    await pair.advance(17)
+    await pair.observe("RestartOnNode", 2)
+    await pair.advance(3)
+    await pair.observe("GroupRunning", 2)
+    pair.clusters[0].error = ""
+    pair.show_survivor("Running", active="n1", held_by="n1", held_for={})
+    await pair.advance(10)
+    await pair.bring_back()
+    first, second = await pair.list_interruptions()
+    assert ([first], second[0]) == (before, pytest.approx(20, abs=1))
+    rows = [(move.kind, move.source, move.outage.seconds) for move in await pair.list_moves()]
+    assert rows == [("failover", "n2", pytest.approx(7, abs=1)), ("restart", "n1", pytest.approx(20, abs=1))]
+    timelines = {timeline.key: timeline for timeline in build_timelines(pair.committed)}
+    found = [timelines[timeline_key(start)] for start in list_starts(pair.committed)[1:]]
+    assert [(timeline.kind, timeline.ended_at) for timeline in found] == [("failover", 7), ("restart", 3)]
 
 
 async def test_daily_report_does_not_call_a_survivor_unreachable(pair: Pair) -> None:
