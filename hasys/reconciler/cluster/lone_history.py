@@ -16,7 +16,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.event_catalog import PEER_REASONS
 from hasys.model.farm_names import is_instance
-from hasys.model.placement_records import NodeState
+from hasys.model.placement_records import NodeState, Phase
 from hasys.reconciler.cluster.batched_report_sender import Reporter, build_event
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.guard.connection import GuardConnection
@@ -31,6 +31,7 @@ MIN_SILENCE_SECONDS = 2.0
 """A store that has just started has no connections yet, so the guard must have missed the peer for this long too."""
 MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.25, 2.0
 _START_REASONS = ("FailoverStarted", "RestartOnNode")
+_PHASES_BEFORE_RUNNING = (Phase.STOPPING, Phase.FAILING_OVER, Phase.STARTING)
 
 
 class LoneHistory(ChangeSender):
@@ -55,6 +56,8 @@ class LoneHistory(ChangeSender):
         self._states = dict(states)
         self._failed: set[str] = {group for group, state in states.items() if state is GroupState.FAILED}
         """The groups whose failure this node may have recorded. A leader that has not seen it would never end it."""
+        self._starts: dict[str, pb.Event] = {}
+        """The start of each group that came up under a leader, which may have gone before it could record that."""
         self._lost: set[str] = set()
         self._awaited: set[str] = set()
         """The lost nodes that the store still calls ready, so that no leader would record their return."""
@@ -66,16 +69,31 @@ class LoneHistory(ChangeSender):
         previous, self._states[group] = self._states.get(group, GroupState.INACTIVE), state
         plan = self._guard.plan_of(group)
         is_alone = not self._guard.has_leader and self._may_hold_alone(group)
-        if state is previous or plan is None or is_instance(group) or not (is_alone or group in self._failed):
+        if state is not previous:
+            self._starts.pop(group, None)
+        if state is previous or plan is None or is_instance(group):
             return
         ref = Ref("Group", "", group)
-        if state is GroupState.SERVING or (state is GroupState.INACTIVE and stop_cause):
+        if not (is_alone or group in self._failed):
+            if state is GroupState.SERVING:
+                self._starts[group] = build_event("GroupRunning", ref, self._node, plan.epoch, "")
+                self._starts[group].time.GetCurrentTime()
+        elif state is GroupState.SERVING or (state is GroupState.INACTIVE and stop_cause):
             self._failed.discard(group)
             reason, cause = ("GroupRunning", "") if state is GroupState.SERVING else ("GroupStopped", stop_cause)
             self._reporter.record_event(reason, ref, plan.epoch, cause)
         elif state is GroupState.FAILED and is_alone:
             self._failed.add(group)
             self._reporter.record_event("GroupFailed", ref, plan.epoch, failure)
+
+    def _record_missed_starts(self) -> None:
+        """Record the starts that the last leader has not, as when the Active hands over and then shuts down."""
+        starts, self._starts = self._starts, {}
+        for group, event in starts.items():
+            status = self._cache.groups.get(group, pb.Group()).status
+            is_current = status.assignment.epoch == event.epoch and not status.assignment.stopped
+            if is_current and status.phase in _PHASES_BEFORE_RUNNING and self._may_hold_alone(group):
+                self._reporter.queue_event(event)
 
     def _may_hold_alone(self, group: str) -> bool:
         return self._is_pair() or self._guard.override_of(group) is not None
@@ -107,6 +125,8 @@ class LoneHistory(ChangeSender):
         await super().run()
 
     async def _send(self) -> None:
+        if not self._guard.has_leader:
+            self._record_missed_starts()
         try:
             is_done = await (self._record_returns() if self._guard.has_leader else self._record_losses())
         except HasysError as error:

@@ -1,10 +1,12 @@
-"""Recognize the ``GroupRunning`` that only follows from the new epoch of a group that one of two nodes has taken over.
+"""Recognize a leader's ``GroupRunning`` about a start that one of two nodes has recorded itself, perhaps days ago.
 
-That node has recorded the start itself, perhaps days ago. The leader's event is internal: people would take it for
-another start, but timelines and the availability report need it to know that the new epoch serves.
+The leader's event is internal: people would take it for another start, but timelines and the availability report need
+it to know that the epoch of an adopted takeover serves.
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from hasys.api.schema.failover_timeline import END_REASONS, START_REASONS, continues_takeover
 from hasys.api.schema.kinds import group_of
@@ -20,17 +22,27 @@ def is_repeated_start(event: pb.Event, machine: ClusterStateMachine) -> bool:
     """Return whether the leader's event, which is not stored yet, says nothing new."""
     if event.reason != "GroupRunning":
         return False
-    group = event.regarding.name
-    decisions = (
-        obj.event
-        for obj in machine.iterate_newest_events()
-        if obj.event.reason in _PHASE_REASONS and not obj.event.id and group_of(obj) == group
-    )
-    adoption = next(decisions, pb.Event())
-    if adoption.reason != "OathAdopted":
-        return False
-    events = [obj.event for obj in machine.list("Event", group) if obj.event.reason in _STATE_REASONS]
-    events.sort(key=lambda item: item.time.ToNanoseconds())  # The node's events were committed late.
+    recent = _list_since_last_decision(event.regarding.name, machine)
+    if not any(item.reason == "OathAdopted" for item in recent):
+        return any((item.reason, item.epoch) == (event.reason, event.epoch) and item.id for item in recent[-1:])
+    events = _sort(obj.event for obj in machine.list("Event", event.regarding.name))
     starts = (item for item in events if item.reason in START_REASONS)
     last_reasons = [item.reason for item in events[-2:]]
-    return last_reasons == ["GroupRunning", "OathAdopted"] and continues_takeover(adoption, starts)
+    return last_reasons == ["GroupRunning", "OathAdopted"] and continues_takeover(events[-1], starts)
+
+
+def _list_since_last_decision(group: str, machine: ClusterStateMachine) -> list[pb.Event]:
+    """Return the last assignment or phase that a leader has recorded, and the events that were committed after it."""
+    events = []
+    for obj in machine.iterate_newest_events():
+        if group_of(obj) == group:
+            events.append(obj.event)
+            if obj.event.reason in _PHASE_REASONS and not obj.event.id:
+                break
+    return _sort(events)
+
+
+def _sort(events: Iterable[pb.Event]) -> list[pb.Event]:
+    """Return the events about the group's state by time. Those of a node that was alone were committed late."""
+    relevant = (event for event in events if event.reason in _STATE_REASONS)
+    return sorted(relevant, key=lambda event: event.time.ToNanoseconds())

@@ -128,3 +128,15 @@ async def test_states_are_recorded_without_a_leader_and_a_failure_is_always_ende
         node.has_leader = has_leader
         node.history.on_state("web", state, failure="app: exit status 1")
     assert [reason for reason, _ in node.list_events()] == ["GroupRunning", "GroupFailed", "GroupRunning"]
+
+
+@pytest.mark.parametrize(("phase", "epoch", "count"), [("Starting", 2, 1), ("Running", 2, 0), ("Stopping", 3, 0)])
+async def test_start_is_recorded_if_the_leader_has_gone_before_it_did(phase: str, epoch: int, count: int) -> None:
+    node = Survivor()
+    node.has_leader, status = True, node.cache.groups["web"].status
+    async with node.running():
+        node.history.on_state("web", GroupState.SERVING)
+        assert node.list_events() == []
+        node.has_leader, status.phase, status.assignment.epoch = False, phase, epoch
+        node.history.schedule_send()
+    assert node.list_events().count(("GroupRunning", "n1")) == count

@@ -1,4 +1,4 @@
-"""Test which ``GroupRunning`` of a leader is hidden from people after it has adopted a takeover."""
+"""Test which ``GroupRunning`` of a leader is hidden from people because a node has recorded the start."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ def event(reason: str, time: int, epoch: int = 2, *, is_observed: bool = True) -
 
 
 TAKEOVER = (event("FailoverStarted", 10), event("GroupRunning", 12))
+MOVE = event("MoveStarted", 10, 3, is_observed=False)
 ADOPTION = event("OathAdopted", 100, 3, is_observed=False)
 
 
@@ -27,6 +28,9 @@ ADOPTION = event("OathAdopted", 100, 3, is_observed=False)
     [
         pytest.param((*TAKEOVER, ADOPTION), True, id="nothing has happened"),
         pytest.param((ADOPTION, *TAKEOVER), True, id="the takeover is committed late"),
+        pytest.param((MOVE, event("GroupRunning", 12, 3)), True, id="the leader had gone during a move"),
+        pytest.param((MOVE,), False, id="an ordinary move"),
+        pytest.param((MOVE, event("GroupRunning", 12, 2)), False, id="the start of an earlier epoch"),
         pytest.param((ADOPTION,), False, id="an older agent has recorded nothing"),
         pytest.param((TAKEOVER[0], ADOPTION), False, id="the group had not started"),
         pytest.param((TAKEOVER[1], ADOPTION), False, id="an operator has forced it"),
