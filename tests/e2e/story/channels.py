@@ -6,6 +6,7 @@ import http.client
 import json
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
+from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
@@ -38,7 +39,7 @@ def read_status_text(stage: Stage) -> Account:
 
 
 def read_events(stage: Stage) -> Account:
-    return _from_events(_run_json(stage, "events", "--limit", "2000"))
+    return replace(_from_events(_run_json(stage, "events", "--limit", "2000")), has_internal_records=True)
 
 
 def read_event_history(stage: Stage) -> Account:

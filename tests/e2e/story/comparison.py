@@ -52,6 +52,8 @@ class Effect:
     """Whether the client's pause is downtime. Otherwise it may be a pause of the replication, or too short to count."""
     tolerated: tuple[str, ...] = ()
     """The alarming reasons that may be recorded besides ``incidents``."""
+    untrue: tuple[str, ...] = ()
+    """Further reasons that people must not be shown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +143,7 @@ class Account:
     overview: str | None = None
     """A text for an administrator, which also names the group and its Active."""
     records: Sequence[Record] | None = None
+    has_internal_records: bool = False
     moves: Sequence[Period] | None = None
     interruptions: Sequence[Period] | None = None
     mails: Sequence[Mail] | None = None
@@ -151,7 +154,8 @@ def compare(truth: Truth, account: Account) -> list[str]:
     """Return each disagreement. It begins with what it is about: ``what``, ``when``, ``why`` or ``wording``."""
     found = [*_compare_state(truth.state, account), *_compare_texts(truth.state, account)]
     if account.records is not None:
-        found += _compare_records(truth, [record for record in account.records if truth.contains(record.time)])
+        records = [record for record in account.records if truth.contains(record.time)]
+        found += _compare_records(truth, records, () if account.has_internal_records else truth.effect.untrue)
     if account.moves is not None:
         found += _compare_moves(truth, [move for move in account.moves if truth.contains(move.begin)])
     if account.interruptions is not None:
@@ -199,7 +203,7 @@ def _judge_wording(state: State, text: str) -> Iterator[str]:
         yield f"wording: says {sorted(set(words))} about a survivor that serves: {_join_lines(text)}"
 
 
-def _compare_records(truth: Truth, records: Sequence[Record]) -> Iterator[str]:
+def _compare_records(truth: Truth, records: Sequence[Record], untrue: Collection[str]) -> Iterator[str]:
     for incident in truth.effect.incidents:
         told = [record for record in records if (record.reason, record.subject) == (incident.reason, incident.subject)]
         if not told or (len(told) > 1 and not incident.may_repeat):
@@ -212,7 +216,7 @@ def _compare_records(truth: Truth, records: Sequence[Record]) -> Iterator[str]:
     expected = {(incident.reason, incident.subject) for incident in truth.effect.incidents}
     for record in records:
         is_alarming = record.reason in _ALARMING_REASONS and record.reason not in truth.effect.tolerated
-        if is_alarming and (record.reason, record.subject) not in expected:
+        if (is_alarming or record.reason in untrue) and (record.reason, record.subject) not in expected:
             yield f"what: has a false {record.reason} at {record.time - truth.began:+.1f} s: {record.text}"
 
 

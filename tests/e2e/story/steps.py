@@ -28,6 +28,8 @@ _EMERGENCY = {"Critical": _SOME}
 _ONE_ALL_CLEAR = {**_NO_ALARM, "OK": _ONE}
 _ALL_CLEAR = {"Critical": _NONE, "OK": _SOME}
 """A server that returns may also report why it went down."""
+_TAKEOVERS = ("gateway", "arbiter")
+"""Under these policies, the survivor has told of its start, which the return of the peer must not repeat."""
 _MANAGER_MISSED_SECONDS = 25.0
 """The time after which a fallback notifier has reported that the manager is unreachable."""
 _PROGRAM_ARGUMENT = f"{PATH}/journal"
@@ -106,7 +108,7 @@ def lost_servers_return(stage: Stage) -> Effect:
         stage.lab.power_on(stage.manager.machine.name)
         stage.manager.restart()
     stage.wait_whole()
-    return Effect(returned, _ALL_CLEAR)
+    return Effect(returned, _ALL_CLEAR, untrue=("GroupRunning", "FirstAnswer") if stage.policy in _TAKEOVERS else ())
 
 
 def operator_recovers(stage: Stage) -> Effect:
