@@ -33,7 +33,7 @@ def correct_periods_from_events(
     """
     result: list[GroupStatePeriod] = []
     for episode in group_contiguous_periods(periods):
-        if remaining := _trim_to_graceful_stop(episode, events):
+        if remaining := _trim_to_graceful_stop(_bridge_boots(episode), events):
             result += _end_at_restart(remaining, events)
     return result
 
@@ -47,6 +47,21 @@ def group_contiguous_periods(periods: Sequence[GroupStatePeriod]) -> list[list[G
         else:
             episodes.append([period])
     return episodes
+
+
+def _is_boot(before: GroupStatePeriod, period: GroupStatePeriod) -> bool:
+    """Return whether the period has the first responses of a booting member, which do not say what it runs."""
+    is_brief = period.cause == NO_MAJORITY and period.end - period.begin < MAX_REPORT_LAG_MICROS
+    return is_brief and (before.state, period.state) == (GroupState.DOWN, GroupState.UNKNOWN)
+
+
+def _bridge_boots(episode: list[GroupStatePeriod]) -> list[GroupStatePeriod]:
+    """Count a boot as downtime if the member then reports that the group is still down."""
+    result = list(episode)
+    for index in range(1, len(episode) - 1):
+        if _is_boot(episode[index - 1], episode[index]) and episode[index + 1].state is GroupState.DOWN:
+            result[index] = replace(episode[index], state=GroupState.DOWN)
+    return result
 
 
 def _trim_to_graceful_stop(episode: list[GroupStatePeriod], events: Sequence[pb.Event]) -> list[GroupStatePeriod]:
@@ -95,9 +110,7 @@ def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event])
     started = max((time for time in resources if previous < time <= reported), default=reported)
     adjusted = [replace(item, end=started if item is last else min(item.end, started)) for item in episode]
     for index, (before, item) in enumerate(pairwise(episode), 1):
-        # The first response of a booting member does not say what it runs. The restart shows that it ran nothing.
-        is_brief = item.cause == NO_MAJORITY and item.end - item.begin < MAX_REPORT_LAG_MICROS
-        if is_brief and (before.state, item.state) == (GroupState.DOWN, GroupState.UNKNOWN):
+        if _is_boot(before, item):  # The restart shows that the member ran nothing.
             adjusted[index].state = GroupState.DOWN
     if reported < last.end - MAX_REPORT_LAG_MICROS:
         # The cluster started the group while the manager could not see it, so it may have worked all along.

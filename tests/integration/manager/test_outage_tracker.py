@@ -411,3 +411,13 @@ def test_move_after_reboot_does_not_hide_outage(gap: int, first: str) -> None:
     reasons = [*dict.fromkeys((first, "MoveStarted")), "ResourceStopped", "GroupRunning"]
     moved = [event(3 + n, reason, 100 + gap + n / 10, group="web", epoch=2) for n, reason in enumerate(reasons)]
     assert harness.totals(moved) == _approx(gap)
+
+
+def test_reboot_of_a_survivor_is_one_interruption_although_its_store_responds_before_its_guard() -> None:
+    harness = TrackerHarness("gateway")
+    harness.serve(20, "n1", since=0, policy="gateway")
+    harness.run(5)
+    harness.run(1, without_majority("", policy="gateway"))
+    harness.run(12, without_majority("n1", policy="gateway"))
+    harness.serve(20, "n1", since=harness.now, policy="gateway")
+    assert [item.duration / 1e6 for item in harness.report().interruptions] == [pytest.approx(18, abs=1)]
