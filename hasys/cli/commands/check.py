@@ -22,7 +22,7 @@ from hasys.cli.current_status import complete_status
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import format_overdue_drill
 from hasys.cli.output.proof_report import is_drill_refuted
-from hasys.cli.output.status_headline import describe_service, is_takeover_under_way, lacks_standby
+from hasys.cli.output.status_headline import describe_service, is_starting_alone, lacks_standby
 from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code
@@ -98,7 +98,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
                     MonitoringPluginStatus.WARNING,
                     f"{group.name}: {monitor.name} on {monitor.node}: {monitor.message or 'failed'}",
                 )
-    is_waiting = not status.cluster.quorum and is_takeover_under_way(status)  # The messages would advise commands.
+    is_waiting = is_starting_alone(status)  # The messages would advise commands.
     for node in status.nodes:
         code = node.message_code or compat.parse_node_message_code(node.message)
         if is_competing(node, status):

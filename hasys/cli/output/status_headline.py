@@ -123,6 +123,12 @@ def is_takeover_under_way(status: api.StatusResponse) -> bool:
     return any(is_start_pending(group) or is_failing_over(group) for group in status.groups)
 
 
+def is_starting_alone(status: api.StatusResponse) -> bool:
+    """Return whether a node without a leader is starting a group, so that it is too early to replace the lost node."""
+    is_starting = is_takeover_under_way(status) or any(group.phase == Phase.STARTING for group in status.groups)
+    return is_starting and not status.cluster.quorum
+
+
 def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
     cluster, lost = status.cluster, list_lost_nodes(status)
     if node := _find_cut_off_node(status):

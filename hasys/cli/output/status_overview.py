@@ -26,7 +26,7 @@ from hasys.cli.output import cluster_status_tables as tables
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument
 from hasys.cli.output.printing import TimeFormatter, make_table, styled_state
-from hasys.cli.output.status_headline import is_takeover_under_way, lacks_standby
+from hasys.cli.output.status_headline import is_starting_alone, lacks_standby
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -113,7 +113,7 @@ def _summarize_nodes(status: api.StatusResponse) -> SummaryLine:
 
 
 def _list_node_notes(status: api.StatusResponse) -> Iterator[tuple[str, str]]:
-    is_waiting = not status.cluster.quorum and is_takeover_under_way(status)
+    is_waiting = is_starting_alone(status)
     has_sites = len({node.site for node in status.nodes}) > 1
     for node in status.nodes:
         yield node.name, tables.format_maintenance(node)

@@ -111,6 +111,15 @@ def test_recovery_is_advised_only_if_it_can_help(
     assert hasys("check").exit_code == 2
 
 
+def test_no_replacement_is_advised_during_a_start_whose_failover_is_not_recorded_yet(
+    hasys: Run, cluster: FakeCluster
+) -> None:
+    cluster.view = survivor()
+    cluster.view.groups[0].phase = "Starting"
+    cluster.view.groups[0].ClearField("failover")
+    assert REPLACE_ADVICE not in hasys("status").stdout + hasys("check").stdout
+
+
 @pytest.mark.parametrize(("mode", "is_advised"), [("Auto", False), ("Manual", True)])
 def test_recovery_is_not_advised_for_a_resource_that_the_survivor_retries(
     hasys: Run, cluster: FakeCluster, mode: str, is_advised: bool
