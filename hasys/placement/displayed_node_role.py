@@ -19,6 +19,11 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
     assignment = group.assignment
     info = view.nodes.get(node)
     state = condition_of(info, view).state if info is not None else NodeState.LOST
+    if survivor := _find_unadopted_survivor(group, view):
+        if node == survivor:
+            return ACTIVE
+        if node == assignment.node:
+            return state.value
     if node == assignment.node:
         if state is NodeState.LOST:
             return state.value
@@ -38,6 +43,15 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
     ) is not None or node_selection.find_preflight_problem(node, group, view):
         return NodeState.NOT_READY.value
     return FAILED if node in group.record.failures else STANDBY
+
+
+def _find_unadopted_survivor(group: Group, view: ClusterView) -> str:
+    """Return the node that has taken the group over, while the assignment still names the node that is returning."""
+    survivor, assigned = group.quorum_override_holder, view.nodes.get(group.assignment.node)
+    if survivor not in view.nodes or assigned is None or survivor == assigned.name:
+        return ""
+    is_returning = condition_of(assigned, view).state is not NodeState.READY
+    return survivor if is_returning and not condition_of(view.nodes[survivor], view).is_lost else ""
 
 
 def _farm_role_of(node: str, farm: Group, view: ClusterView) -> str:
