@@ -104,9 +104,10 @@ def omit_lost_replicas(
 ) -> list[api.CopyView]:
     """Leave out the replicas of which a summary would only repeat that their node is lost.
 
-    A remote replica has an age to add. Without a primary, the summary has to show which node to power on.
+    A remote replica has an age to add. Without a primary, the summary has to show which node to power on, but only a
+    leader's record tells which replicas are in sync.
     """
-    if not any(replica.state == "Writing" for replica in replicas):
+    if view is not None and not any(replica.state == "Writing" for replica in replicas):
         return replicas
     return [r for r in replicas if r.state == "Following" or not (r.node in lost or _is_lost(r.node, view))]
 

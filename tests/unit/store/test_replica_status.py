@@ -14,6 +14,7 @@ from hasys.store.leader.group_status import _add_directory_replicas
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
+from tests.support.placement.directories import make_group, make_view
 from tests.support.store.replica_views import build_views
 
 
@@ -46,12 +47,16 @@ def test_directory_added_to_running_group_shows_not_yet_replicated() -> None:
     assert (len(resource.copies), resource.message) == (1, "")
 
 
-@pytest.mark.parametrize(("state", "is_named"), [("Writing", False), ("Idle", True)])
-def test_message_names_the_replica_of_a_lost_node_only_without_a_primary(state: str, is_named: bool) -> None:
+@pytest.mark.parametrize(
+    ("state", "has_leader", "is_named"), [("Writing", True, False), ("Idle", True, True), ("Idle", False, False)]
+)
+def test_message_names_a_lost_replica_only_if_a_leader_has_no_primary(
+    state: str, has_leader: bool, is_named: bool
+) -> None:
     record = pb.CopySet(members={"n1": "a", "n2": "b"}, writer="n1")
     group = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}]}, status={"directories": record})
     directory, resource = pb.ReplicatedDirectory(status={"copies": {"n1": {"state": state}}}), api.ResourceView()
-    _add_directory_replicas(resource, group, directory, None, lost=["n2"])
+    _add_directory_replicas(resource, group, directory, make_view(make_group()) if has_leader else None, lost=["n2"])
     assert has_message(resource.copies[1].why, "replica_status.node_lost")
     assert has_message(resource.message, "replica_status.node_lost") == is_named
 
