@@ -209,6 +209,19 @@ test('a takeover is announced without advice, and its result follows without a g
   ])
 })
 
+test('the start after a reboot of the survivor is not called a failover', () => {
+  const starting = { ...serving, heldBy: '', phase: 'Starting', failover }
+  expect(textsOf([group('crm', starting)], pair)[0]).toBe(`${peerDown}. crm is starting on n1`)
+  const groups = [group('crm', starting), group('erp', { ...pending, phase: 'Starting' })]
+  expect(textsOf(groups, pair)[0]).toBe(`${peerDown}. 2 groups are starting`)
+})
+
+test('a resync asks for no repair', () => {
+  const resources = [{ database: { replicas: [{ node: 'n2', state: 'Rewinding' }] } }]
+  const texts = textsOf([group('crm', { redundant: false, resources })])
+  expect(texts.at(-1)).toBe('Wait until the Standby has caught up.')
+})
+
 test('a pair is critical only if a group is down or unknown', () => {
   const getLevels = (view: object) =>
     alertsOf([group('crm', view)], pair).map(({ kind, level }) => `${kind} ${level}`)

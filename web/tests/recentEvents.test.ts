@@ -2,7 +2,7 @@ import { create } from '@bufbuild/protobuf'
 import { timestampFromMs } from '@bufbuild/protobuf/wkt'
 import { expect, test } from 'vitest'
 import { type Event, EventSchema } from '../src/generated/hasys/v1/objects_pb'
-import { getEventId, getLatestEvents, mergeEvents } from '../src/state/recentEvents'
+import { getEventId, getLatestEvents, mergeEvents, wasAdopted } from '../src/state/recentEvents'
 
 const event = (message: string, time: number, name = '', id = '') =>
   create(EventSchema, { message, id, time: timestampFromMs(time), metadata: name ? { name } : undefined })
@@ -26,4 +26,9 @@ test('the event window has the newest events of all clusters, and no internal or
   const latest = getLatestEvents([shop, cluster('lab', event('b', 2, 'e-1'), event('d', 4, 'e-2'))], 3)
   expect(getMessages(latest)).toEqual(['lab: d', 'shop: c', 'lab: b'])
   expect(new Set(latest.map(getEventId)).size).toBe(3)
+})
+
+test('only the epoch that confirms a takeover counts as adopted', () => {
+  const events = [create(EventSchema, { reason: 'OathAdopted', epoch: 3n })]
+  expect([3n, 4n].map((epoch) => wasAdopted(events, epoch))).toEqual([true, false])
 })

@@ -95,7 +95,7 @@ def check_survivor(user: User, lost: str, survivor: str) -> None:
         check_page(user, f"survivor-{name}")
 
 
-def check_return(user: User) -> None:
+def check_return(user: User, survivor: str) -> None:
     main = user.page.get_by_role("main")
     expect(main.get_by_role("row").filter(has_text=NAME)).to_contain_text(user.text("condition.well"))
     expect(find_banners(user, "warning")).to_have_count(0)
@@ -103,6 +103,8 @@ def check_return(user: User) -> None:
     main.get_by_role("table").get_by_role("link", name=NAME, exact=True).click()
     expect(button(main, user.language, "action.more")).to_be_visible()
     expect(main.get_by_role("note")).to_have_count(0)
+    # The group began to run at the takeover, and not when its peer returned.
+    expect(main).not_to_contain_text(sentences(user, "group.runs", group=NAME, node=survivor))
     check_page(user, "returned-group")
 
 
@@ -130,4 +132,4 @@ def test_page_follows_a_power_cut_of_the_active_until_its_return(start_user: Sta
 
         lab.power_on(active)
         assert cluster.wait_redundant("shop", WAIT_SECONDS) == survivor
-        check_return(user)
+        check_return(user, survivor)

@@ -21,9 +21,13 @@ const CONDITIONS: Record<string, Condition> = {
 /** Show the replication mode of a PostgreSQL database, and the timeline, lag and archiver of each replica. */
 export function DatabasePanel({ name, database }: { name: string; database: DatabaseView }) {
   const { t, duration, translateLabel } = useI18n()
-  const nodes = database.synchronousStandbys.join(', ')
+  // Without a primary, the record of the standbys may date from before a takeover.
+  const standbys = database.replicas.some(({ state }) => state === 'Primary')
+    ? database.synchronousStandbys
+    : []
+  const nodes = standbys.join(', ')
   const commits =
-    database.synchronousStandbys.length > 1
+    standbys.length > 1
       ? t('database.waitsForQuorum', { number: database.acknowledgements, nodes })
       : nodes
         ? t('database.waitsForStandby', { node: nodes })

@@ -10,7 +10,7 @@ import {
   lacksOnlyStandbys,
 } from '../state/alerts'
 import { getBackupProblems } from '../state/backups'
-import type { GroupRow } from '../state/health'
+import { type GroupRow, isFailingOver, isResyncing } from '../state/health'
 import { needsRecovery } from '../state/recovery'
 
 type I18n = Pick<ReturnType<typeof useI18n>, 't' | 'time' | 'ago' | 'duration' | 'translateLabel'>
@@ -54,7 +54,10 @@ function describeService({ view, displayName: group, condition }: GroupRow, { t,
     const time = duration(Math.max(1, Math.ceil(durationMs(startsIn) / 1000)) * 1000)
     return t('alert.startsIn', { group, node: view.typedReason?.nodes[0], time })
   }
-  if (condition === 'moving') return t('alert.failingOver', { group, node: failover?.node })
+  if (condition === 'moving')
+    return isFailingOver(view)
+      ? t('alert.failingOver', { group, node: failover?.node })
+      : t('alert.starting', { group, node: active })
   return failover?.took && failover.node === active
     ? t('alert.runningAfterFailover', { group, node: active, time: duration(failover.took) })
     : t('alert.running', { group, node: active })
@@ -66,6 +69,8 @@ function describeProblem(alert: Alert, now: number, i18n: I18n): string {
   if (isClusterAlert(alert)) return t(`alert.${kind}`, { cluster: cluster.name })
   const only = rows.length === 1 ? rows[0] : undefined
   if (kind === 'takeover' && only) return describeService(only, i18n)
+  if (kind === 'takeover' && !rows.some(({ view }) => isFailingOver(view)))
+    return t('alert.startingMany', { count: rows.length })
   if (lacksOnlyStandbys(alert))
     return only
       ? `${describeService(only, i18n)}. ${t('alert.noStandby')}`
@@ -156,5 +161,6 @@ export function describeNextStep(alert: Alert, i18n: I18n): string {
     )
     return t(kind === 'down' && hasSurvivor ? 'alert.downNextLost' : 'alert.powerOn', { names })
   }
+  if (kind === 'alone' && rows.every(({ view }) => isResyncing(view))) return t('alert.resyncNext')
   return t(`alert.${kind}Next`, { names })
 }

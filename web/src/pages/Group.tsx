@@ -41,7 +41,7 @@ import { useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
 import { useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
-import { insertByTime, mergeEvents } from '../state/recentEvents'
+import { insertByTime, mergeEvents, wasAdopted } from '../state/recentEvents'
 import { needsRecovery } from '../state/recovery'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { addPartsPath, flowPath, groupSettingsPath, NEW_GROUP } from '../state/url'
@@ -122,9 +122,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       <UnfinishedCommands cluster={cluster} group={view.name} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       {view.adoption && isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
-      {!isWithOtherManager(view) && (
-        <StatusSummary cluster={cluster} details={details} view={view} unreachable={unreachable} />
-      )}
+      {!isWithOtherManager(view) && <StatusSummary {...{ cluster, details, view, unreachable, events }} />}
       {isNew && backups}
       <GroupPicture
         cluster={cluster}
@@ -213,11 +211,18 @@ function isAbout(event: Event, group: string): boolean {
 }
 
 /** Describe the state of the group in plain language. */
-function StatusSummary({ cluster, details, view, unreachable }: GroupContentProps) {
+function StatusSummary({
+  cluster,
+  details,
+  view,
+  unreachable,
+  events,
+}: GroupContentProps & { events: Event[] }) {
   const { t, time } = useI18n()
   const failoverText = useFailoverText()
   // `view.since` is the time of the assignment, which says nothing about when the group stopped.
-  const since = time(details.since ?? (view.active ? view.since : undefined))
+  const isAdopted = Boolean(view.active && cluster.view?.quorum) && wasAdopted(events, view.epoch)
+  const since = time(details.since ?? (view.active && !isAdopted ? view.since : undefined))
   const serving = view.seats.filter((instance) => view.nodes[instance.node] === 'Active').length
   const group = displayName(view.name, view.labels)
   // Without a leader, `active` also names a node on which the group is starting or has failed.
@@ -239,7 +244,7 @@ function StatusSummary({ cluster, details, view, unreachable }: GroupContentProp
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '110ch' }} aria-live="polite">
       {describeLocation()}
-      {cause && ` ${t('group.because', { cause: cause })}`}{' '}
+      {cause && !isAdopted && ` ${t('group.because', { cause: cause })}`}{' '}
       {outlook && (
         <>
           {canFailOver(view) ? t('group.ifLost', { node: view.active }) : !isStandbyLost && t('group.atRisk')}{' '}

@@ -161,7 +161,8 @@ function getClusterAlerts(
   }
   addGroups('down', (row) => row.condition === 'failed')
   addGroups('unknown', (row) => row.condition === 'silent')
-  addGroups('takeover', ({ view }) => isTakingOver(view))
+  const isStartingAlone = (view: GroupView) => isPairWithoutLeader(cluster) && view.phase === 'Starting'
+  addGroups('takeover', ({ view }) => isTakingOver(view) || isStartingAlone(view))
   addGroups('moving', (row) => row.condition === 'moving' && !row.view.startsIn)
   addGroups('degraded', (row) => row.condition === 'degraded' && !row.acknowledged && !row.view.inMaintenance)
   addGroups('alone', (row) => !row.acknowledged && hasLostRedundancy(cluster, row))

@@ -51,6 +51,18 @@ export function isTakingOver(group: GroupView): boolean {
   return !!startsIn || (!!failover && !failover.took && getGroupCondition(group) === 'moving')
 }
 
+/** Return whether the group is on its way from a failed node, unlike one that starts again after a reboot. */
+export function isFailingOver({ phase, failover }: GroupView): boolean {
+  return phase === 'FailingOver' || (!!failover && !failover.took)
+}
+
+/** Return whether a replica of the group is catching up, which needs no operator. */
+export function isResyncing({ resources }: GroupView): boolean {
+  return resources
+    .flatMap(({ copies, database }) => [...copies, ...(database?.replicas ?? [])])
+    .some(({ state }) => ['Joining', 'Copying', 'Rewinding'].includes(state))
+}
+
 /**
  * Return whether one of two nodes reports by itself what it runs. A pair has no leader after any failure of a node,
  * and needs none to serve, so this is no emergency.

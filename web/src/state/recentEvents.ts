@@ -31,6 +31,11 @@ export function insertByTime(events: readonly Event[], others: readonly Event[])
   return result
 }
 
+/** Return whether a group's epoch only confirms a takeover, so that the group has been running for longer. */
+export function wasAdopted(events: readonly Event[], epoch: bigint): boolean {
+  return events.some((event) => event.reason === 'OathAdopted' && event.epoch === epoch)
+}
+
 /** The steps of an ordinary start or stop. Those of one failover would push its cause out of a short list. */
 const ROUTINE_STEPS = [
   'GroupGranted',
