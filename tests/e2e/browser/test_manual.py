@@ -3,69 +3,83 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import BrowserContext, Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from hasys.lab.cluster import application_manifest
 from tests import ROOT
-from tests.e2e.browser.conftest import PORT, UI_TIMEOUT_MS, VIP
+from tests.e2e.browser.conftest import PORT, VIP
 from tests.e2e.browser.demo_manager import run_manager
 from tests.e2e.browser.page_texts import page_text
 from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.pair import start_pair
 
 pytestmark = [
     pytest.mark.lab,
-    pytest.mark.timeout(300),
+    pytest.mark.timeout(600),
     pytest.mark.skipif("HASYS_PICTURES" not in os.environ, reason="make pictures"),
-    pytest.mark.parametrize("language", ["en", "ko"]),
 ]
 SCREENSHOT_DIR = ROOT / "docs/images"
 HIDE_DEMO = "section[aria-label='Demo'], section[aria-label='데모'] { display: none }"
+LOCALES = {"en": "en-US", "ko": "ko-KR"}
+WIDTH = 1280
+WAIT_SECONDS = 120
 
 
-def test_capture_screenshots_for_the_manual(page: Page, language: str) -> None:
-    page.set_viewport_size({"width": 1280, "height": 680})
+def open_group(browser: Browser, link: str, language: str) -> Page:
+    page = browser.new_page(
+        ignore_https_errors=True,
+        locale=LOCALES[language],
+        viewport={"width": WIDTH, "height": 900},
+        reduced_motion="reduce",
+    )
+    page.set_default_timeout(WAIT_SECONDS * 1000)
+    page.goto(link)
+    page.get_by_role("table").get_by_text("shop", exact=True).click()
     page.add_style_tag(content=HIDE_DEMO)
-    expect(page.get_by_role("table").get_by_text("10.77.0.101")).to_be_visible()
+    expect(page.get_by_role("figure").first).to_contain_text(page_text(language, "picture.inSync"))
+    return page
+
+
+def capture_group(page: Page, name: str) -> None:
+    """Save the page down to the end of the group's picture."""
+    figure = page.get_by_role("figure").first
+    # The details describe the host of the lab.
+    figure.locator("details").evaluate_all("all => all.forEach(details => details.open = false)")
+    bottom = figure.evaluate("figure => figure.getBoundingClientRect().bottom + scrollY")
+    page.set_viewport_size({"width": WIDTH, "height": round(bottom) + 12})
+    page.screenshot(path=SCREENSHOT_DIR / f"{name}.png")
+
+
+def capture_overview(page: Page, language: str) -> None:
+    page.get_by_role("navigation").get_by_role("link", name=page_text(language, "menu.overview")).click()
+    page.set_viewport_size({"width": WIDTH, "height": 800})
+    expect(page.get_by_role("table").get_by_text(VIP)).to_be_visible()
+    expect(page.locator("li[data-grade]").first).to_be_visible()
+    page.mouse.move(0, 0)
     page.screenshot(path=SCREENSHOT_DIR / f"overview-{language}.png")
-    page.get_by_role("table").get_by_text("web", exact=True).click()
-    expect(page.get_by_role("heading", name="web")).to_be_visible()
-    page.screenshot(path=SCREENSHOT_DIR / f"group-{language}.png")
 
 
-class TestFailover:
-    """The README's picture: the page of a group with replicated data, seconds after its Active has lost power."""
+def test_capture_two_servers_before_and_after_a_failover(browser: Browser) -> None:
+    expect.set_options(timeout=WAIT_SECONDS * 1000)
+    with lab_or_skip() as lab:
+        cluster = start_pair(lab)
+        replicated_directory.mount_node_disks(cluster)
+        server = application_manifest(["python3", "-m", "http.server", str(PORT)], "shop-web", "shop")
+        cluster.apply(replicated_directory.manifest(VIP) + server)
+        assert cluster.wait_redundant("shop", WAIT_SECONDS) == "n1"
+        with run_manager(cluster, VIP, PORT) as link:
+            pages = {language: open_group(browser, link, language) for language in LOCALES}
+            for language, page in pages.items():
+                capture_group(page, f"group-{language}")
 
-    @pytest.fixture(scope="class")
-    @staticmethod
-    def url() -> Iterator[str]:
-        with lab_or_skip() as lab:
-            cluster = Cluster(lab, profile="wan")
-            cluster.start()
-            cluster.wait_ready(60)
-            replicated_directory.mount_node_disks(cluster)
-            server = application_manifest(["python3", "-m", "http.server", str(PORT)], "shop-web", "shop")
-            cluster.apply(replicated_directory.manifest(VIP) + server)
-            assert cluster.wait_redundant("shop", timeout=90) == "n1"
-            with run_manager(cluster, VIP, PORT) as link:
-                lab.power_off("n1")
-                cluster.wait_running("shop", "n2", timeout=90)
-                yield link
-
-    def test_capture_failover(self, context: BrowserContext, url: str, language: str) -> None:
-        expect.set_options(timeout=UI_TIMEOUT_MS)
-        page = context.new_page()
-        page.set_viewport_size({"width": 1280, "height": 880})
-        page.goto(url)
-        page.get_by_role("table").get_by_text("shop", exact=True).click()
-        page.add_style_tag(content=HIDE_DEMO)
-        expect(page.locator("[data-level=warning]")).to_contain_text(page_text(language, "alert.timeline"))
-        expect(page.get_by_role("figure").first).to_contain_text(replicated_directory.PATH)
-        page.get_by_role("figure").locator("details[open] summary").click()  # It describes the host of the lab.
-        bottom = page.get_by_role("figure").first.evaluate("figure => figure.getBoundingClientRect().bottom")
-        page.set_viewport_size({"width": 1280, "height": round(bottom) + 12})
-        page.screenshot(path=SCREENSHOT_DIR / f"failover-{language}.png")
+            lab.power_off("n1")
+            for language, page in pages.items():
+                expect(page.locator("[data-level=warning]")).to_contain_text(page_text(language, "alert.noStandby"))
+                expect(page.locator("[data-level=warning]")).to_contain_text(page_text(language, "alert.timeline"))
+                expect(page.get_by_role("figure").first).to_contain_text(page_text(language, "picture.notNeeded"))
+                capture_group(page, f"failover-{language}")
+                capture_overview(page, language)
+                page.close()
