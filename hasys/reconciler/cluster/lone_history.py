@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import anyio
 
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.guard.client import OverrideReport
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -29,6 +30,8 @@ log = logging.getLogger(__name__)
 
 MIN_SILENCE_SECONDS = 2.0
 """A store that has just started has no connections yet, so the guard must have missed the peer for this long too."""
+MIN_LEADERLESS_SECONDS = 5.0
+"""The time for which the store must have missed the peer instead, if the guard hears it through the arbiter."""
 MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.25, 2.0
 _START_REASONS = ("FailoverStarted", "RestartOnNode")
 _PHASES_BEFORE_RUNNING = (Phase.STOPPING, Phase.FAILING_OVER, Phase.STARTING)
@@ -155,12 +158,17 @@ class LoneHistory(ChangeSender):
         if peers <= self._lost:
             return self._cache.synced
         guard = await self._guard.fetch_status()
-        if guard.get("silence", 0.0) < MIN_SILENCE_SECONDS or guard["cut_off"]:
+        silence = guard.get("silence", 0.0)
+        if (silence < MIN_SILENCE_SECONDS and "arbiter" not in guard) or guard["cut_off"]:
             return False
         status = await self._fetch_status()
+        if silence < MIN_SILENCE_SECONDS:  # A peer without a network still writes to the arbiter.
+            silence = seconds(status.cluster.silent)
+            if silence < MIN_LEADERLESS_SECONDS:
+                return False
         for node in status.nodes if status.cluster.member == self._node and not self._guard.has_leader else ():
             if node.name in peers - self._lost and node.state == NodeState.LOST:
-                self._record_loss(node.name, guard["silence"])
+                self._record_loss(node.name, silence)
         return peers <= self._lost
 
     def _record_loss(self, name: str, silence: float) -> None:

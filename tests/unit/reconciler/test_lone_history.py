@@ -36,6 +36,7 @@ class Survivor:
             "Lost",
             True,
         )
+        self.tiebreaker, self.leaderless_seconds = "gateway", 6
         self.cache, store = ObjectCache("n1"), FakeStoreClient()
         nodes = [pb.Object(node={"metadata": {"name": name}, "status": {"state": "Ready"}}) for name in ("n1", "n2")]
         group = pb.Object(group={"metadata": {"name": "web"}, "status": {"assignment": {"node": "n2", "epoch": 1}}})
@@ -51,10 +52,11 @@ class Survivor:
         return SimpleNamespace(epoch=2, by_policy=self.by_policy)
 
     async def fetch_status(self) -> dict[str, Any]:
-        return {"silence": self.silence, "cut_off": self.is_cut_off}
+        return {"silence": self.silence, "cut_off": self.is_cut_off, self.tiebreaker: {}}
 
     async def fetch_cluster(self) -> api.StatusResponse:
         cluster = api.ClusterView(quorum=self.has_leader, member="" if self.has_leader else "n1")
+        cluster.silent.seconds = self.leaderless_seconds
         return api.StatusResponse(cluster=cluster, nodes=[{"name": "n2", "state": self.peer_state}])
 
     def list_events(self) -> list[tuple[str, str]]:
@@ -96,6 +98,15 @@ async def test_no_loss_is_recorded_in_doubt(case: str) -> None:
     async with node.running():
         pass
     assert node.list_events() == []
+
+
+async def test_unplugged_peer_is_lost_although_it_writes_to_the_arbiter() -> None:
+    node = Survivor()
+    node.tiebreaker, node.silence, node.leaderless_seconds = "arbiter", 0.5, 1
+    async with node.running():
+        assert node.list_events() == []
+        node.leaderless_seconds = 6
+    assert [(event.reason, event.duration.seconds) for event in node.reporter.outbox.list_events()] == [("NodeLost", 6)]
 
 
 async def test_orderly_shutdown_of_the_peer_is_no_loss() -> None:
