@@ -74,8 +74,11 @@ def _may_be_booting(builder: DecisionBuilder, name: str) -> bool:
     and the event wait. Placement uses the node's current condition.
     """
     node, view, condition = builder.nodes[name], builder.view, builder.get_node_condition(name)
-    is_incomplete = condition is NO_AGENT or (condition.reason == NO_KEEP_ALIVE and not node.seen.boot_id)
-    if not (view.uses_tokens and node.record.state is NodeState.READY and node.seen.connected and is_incomplete):
+    was_shut_down = bool(node.record.shutdown_boot_id) and node.record.state is not NodeState.LOST
+    is_silent = condition.reason == NO_KEEP_ALIVE or (condition.is_lost and was_shut_down)
+    is_incomplete = condition is NO_AGENT or (is_silent and not node.seen.boot_id)
+    is_recorded_as_up = node.record.state is NodeState.READY or was_shut_down
+    if not (view.uses_tokens and is_recorded_as_up and node.seen.connected and is_incomplete):
         return False
     return not builder.check_deadline_or_schedule(view.leader_since + BOOT_SECONDS)
 

@@ -148,7 +148,7 @@ def standby_is_shut_down(stage: Stage) -> Effect:
 
 
 def stopped_server_boots(stage: Stage) -> Effect:
-    return Effect(lost_servers_return(stage).incidents, _NO_ALARM)
+    return Effect(lost_servers_return(stage).incidents, _NO_ALARM, untrue=("NodeStopped",))
 
 
 def standby_reboots(stage: Stage) -> Effect:

@@ -134,3 +134,11 @@ def test_node_of_a_pair_is_not_reported_while_it_boots(has_guard: bool, reason: 
     assert reasons_at(soon) == []
     assert reasons_at(90.0 + BOOT_SECONDS) == [reason]
     assert reasons_at(soon, connected=False) == reasons_at(soon, uses_tokens=False) == [reason]
+
+
+def test_shutdown_of_a_pairs_node_is_not_reported_again_while_it_boots() -> None:
+    timing = PROFILES["default"]
+    node = with_changes(Node("n1"), state=NodeState.DRAINED, shutdown_boot_id="old", connected=True)
+    view = replace(leader_view(timing, since=90.0), nodes={"n1": node}, uses_tokens=True)
+    assert not decide(view, 90.1 + discovery_timeout(view)).events
+    assert [event.reason for event in decide(view, 90.0 + BOOT_SECONDS).events] == ["NodeStopped"]
