@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterator
 
-from hasys.api.schema.kinds import MEMBER_KINDS, Ref
+from hasys.api.schema.kinds import MEMBER_KINDS, Ref, group_of
 from hasys.api.schema.max_supported_cluster_level import highest_common_level
 from hasys.model.addresses import strip_prefix_length
 from hasys.v1 import objects_pb2 as pb
@@ -24,6 +24,7 @@ class EventList:
         self._packed = packed
         # Each new event evicts the oldest, and a dict would scan all deleted slots to find it.
         self._events: OrderedDict[str, pb.Object | bytes] = OrderedDict()
+        self._names_by_group: dict[str, list[str]] = {}
 
     def __len__(self) -> int:
         return len(self._events)
@@ -32,8 +33,9 @@ class EventList:
         """Iterate over the events as of this call. Later changes do not affect the iterator."""
         return map(_unpack, list(self._events.values()))
 
-    def __reversed__(self) -> Iterator[pb.Object]:
-        return map(_unpack, reversed(self._events.values()))
+    def iterate_newest(self, group: str) -> Iterator[pb.Object]:
+        """Iterate over a group's events from the newest to the oldest. The list must not change meanwhile."""
+        return (_unpack(self._events[name]) for name in reversed(self._names_by_group.get(group, ())))
 
     def get(self, name: str) -> pb.Object | None:
         stored = self._events.get(name)
@@ -43,10 +45,18 @@ class EventList:
         return next(iter(self._events))
 
     def put(self, name: str, event: pb.Object) -> None:
+        """Add an event, or replace one with another about the same group."""
+        if name not in self._events and (group := group_of(event)):
+            self._names_by_group.setdefault(group, []).append(name)
         self._events[name] = event.SerializeToString() if self._packed else event
 
     def pop(self, name: str) -> pb.Object:
-        return _unpack(self._events.pop(name))
+        event = _unpack(self._events.pop(name))
+        if (names := self._names_by_group.get(group := group_of(event), [])) and name in names:
+            names.remove(name)
+            if not names:
+                del self._names_by_group[group]
+        return event
 
 
 def _unpack(stored: pb.Object | bytes) -> pb.Object:

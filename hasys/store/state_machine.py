@@ -96,9 +96,9 @@ class ClusterStateMachine:
             recent = recent[-limit:]
         return objects + recent
 
-    def iterate_newest_events(self) -> Iterator[pb.Object]:
-        """Iterate from the newest event to the oldest. No command may be applied meanwhile."""
-        return reversed(self._store.events)
+    def iterate_newest_events(self, group: str) -> Iterator[pb.Object]:
+        """Iterate from a group's newest event to its oldest. No command may be applied meanwhile."""
+        return self._store.events.iterate_newest(group)
 
     def count(self, kind: str) -> int:
         return len(self._store.events if kind == "Event" else self._store.by_kind(kind))

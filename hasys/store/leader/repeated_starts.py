@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.failover_timeline import END_REASONS, START_REASONS, continues_takeover
-from hasys.api.schema.kinds import group_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 
@@ -25,7 +24,7 @@ def is_repeated_start(event: pb.Event, machine: ClusterStateMachine) -> bool:
     recent = _list_since_last_decision(event.regarding.name, machine)
     if not any(item.reason == "OathAdopted" for item in recent):
         return any((item.reason, item.epoch) == (event.reason, event.epoch) and item.id for item in recent[-1:])
-    events = _sort(obj.event for obj in machine.list("Event", event.regarding.name))
+    events = _sort(reversed([obj.event for obj in machine.iterate_newest_events(event.regarding.name)]))
     starts = (item for item in events if item.reason in START_REASONS)
     last_reasons = [item.reason for item in events[-2:]]
     return last_reasons == ["GroupRunning", "OathAdopted"] and continues_takeover(events[-1], starts)
@@ -34,11 +33,10 @@ def is_repeated_start(event: pb.Event, machine: ClusterStateMachine) -> bool:
 def _list_since_last_decision(group: str, machine: ClusterStateMachine) -> list[pb.Event]:
     """Return the last assignment or phase that a leader has recorded, and the events that were committed after it."""
     events = []
-    for obj in machine.iterate_newest_events():
-        if group_of(obj) == group:
-            events.append(obj.event)
-            if obj.event.reason in _PHASE_REASONS and not obj.event.id:
-                break
+    for obj in machine.iterate_newest_events(group):
+        events.append(obj.event)
+        if obj.event.reason in _PHASE_REASONS and not obj.event.id:
+            break
     return _sort(events)
 
 

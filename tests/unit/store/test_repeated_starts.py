@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from hasys.placement.decision import Change, Event
+from hasys.store import indexed_objects
 from hasys.store.leader.decision_writer import build_command
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
@@ -47,3 +50,25 @@ def test_start_is_hidden_only_if_the_node_has_told_it(committed: tuple[pb.Event,
     command = build_command(Change("Group", "web", (running,)), log.machine)
     assert command is not None
     assert [mutation.record.internal for mutation in command.mutations] == [is_hidden]
+
+
+@pytest.mark.parametrize("own", [(MOVE,), (*TAKEOVER, ADOPTION)])
+def test_events_of_other_groups_are_not_read(own: tuple[pb.Event, ...], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a failover of a thousand groups would keep the leader's event loop busy for seconds."""
+    log, unpack = CommandLog(), Mock(side_effect=indexed_objects._unpack)
+    others = (pb.Event(reason="FailoverStarted", regarding={"kind": "Group", "name": f"g{n}"}) for n in range(50))
+    assert log.apply(*(Mutation(record=item) for item in (*own, *others))).done
+    monkeypatch.setattr(indexed_objects, "_unpack", unpack)
+    assert build_command(Change("Group", "web", (Event("GroupRunning", "", "web", "n1", 3),)), log.machine)
+    assert {call.args[0].event.regarding.name for call in unpack.call_args_list} == {"web"}
+
+
+@pytest.mark.parametrize("packed", [False, True])
+def test_events_of_a_group_follow_replacements_and_evictions(packed: bool) -> None:
+    events = indexed_objects.EventList(packed=packed)
+    for epoch, (name, group) in enumerate([("a", "web"), ("b", "db"), ("c", "web"), ("d", "web"), ("c", "web")]):
+        events.put(name, pb.Object(event={"epoch": epoch, "regarding": {"kind": "Monitor", "group": group}}))
+    for name in "ab":
+        events.pop(name)
+    assert [obj.event.epoch for obj in events.iterate_newest("web")] == [3, 4]
+    assert list(events.iterate_newest("db")) == []
