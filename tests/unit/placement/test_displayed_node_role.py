@@ -1,4 +1,4 @@
-"""Test the roles that users see between the return of a failed node and the adoption of its peer's takeover."""
+"""Test a node's role in a group, and the explanation of why a node is not a Standby."""
 
 from __future__ import annotations
 
@@ -6,10 +6,39 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import GroupObservation
-from hasys.model.placement_records import Phase
-from hasys.placement.displayed_node_role import ACTIVE, role_of
+from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation
+from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
+from hasys.model.timing import PROFILES
+from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
+from tests.support.messages import english
+from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.directories import NOW, make_group, make_view
+
+WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
+NODES = {n: make_node(n, 9.0) for n in ("n1", "n2")}
+VIEW = ClusterView(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=9.0, nodes=NODES)
+
+
+def test_active_and_standby_have_no_obstacle() -> None:
+    assert [(role_of(n, WEB, VIEW), explain_not_standby(n, WEB, VIEW)) for n in NODES] == [
+        ("Active", ""), ("Standby", ""),
+    ]  # fmt: skip
+
+
+def test_node_with_earlier_failure_reports_cause_and_expiry() -> None:
+    failed = with_changes(WEB, failures={"n2": GroupFailureRecord(2, "app failed on n2: exit code 7")})
+    assert role_of("n2", failed, VIEW) == "Failed"
+    assert explain_not_standby("n2", failed, VIEW) == (
+        english("placement.earlier_failure", message="app failed on n2: exit code 7", group="web", minutes=10)
+    )
+
+
+def test_problem_of_node_takes_precedence_over_group_failure() -> None:
+    agent_down = replace(VIEW, nodes={**NODES, "n2": with_changes(NODES["n2"], agent_alive=False)})
+    failed = with_changes(WEB, failures={"n2": GroupFailureRecord(2, "x")})
+    assert explain_not_standby("n2", failed, agent_down) == english(
+        "placement.node_state", state="NotReady", reason=english("node_condition.no_agent")
+    )
 
 
 @pytest.mark.parametrize(("overrides", "active"), [({}, "n1"), ({"n2": 2}, "n2")])
