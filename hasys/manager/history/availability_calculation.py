@@ -212,6 +212,9 @@ def _intervals_from_events(
             switch(time, None)
         elif is_move_start(event):
             timeline = timelines.get(timeline_key(event))
+            is_within_detection = timeline is not None and timeline.start_ns // 1000 <= current.begin
+            if current.reported == INTERRUPTED and event.reason == "FailoverStarted" and is_within_detection:
+                current = replace(result.pop(), end=segment.end)  # The Active was cut off, and has frozen the group.
             if current.serving and timeline is not None and (downtime := outage_range(timeline)) is not None:
                 is_planned = not is_caused_by_failure(timeline) and (timeline.kind == "move" or _is_user_action(event))
                 switch(

@@ -259,6 +259,17 @@ async def test_takeover_is_one_failover_in_the_history_before_and_after_the_retu
     assert [timeline.kind for timeline in build_timelines(pair.committed)] == ["start", "failover"]
 
 
+async def test_late_report_of_the_unplugged_active_does_not_change_the_interruption(pair: Pair) -> None:
+    await pair.begin()
+    frozen = pair.build("GroupInterrupted", 1, "n2")
+    frozen.id, frozen.actor, frozen.time.seconds = "frozen", "agent/n2", frozen.time.seconds + 1
+    await pair.take_over()
+    before = await pair.list_interruptions()
+    pair.outbox.append(frozen)
+    await pair.bring_back()
+    assert await pair.list_interruptions() == before
+
+
 async def test_reboot_of_the_survivor_has_its_own_row(pair: Pair) -> None:
     await pair.begin()
     await pair.take_over()
