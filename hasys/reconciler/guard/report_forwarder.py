@@ -140,5 +140,6 @@ def note_to_event(note: FenceReport, node: str) -> pb.Event:
         time=Timestamp(seconds=int(note.time), nanos=int(note.time % 1 * 1e9)),
     )
     message = event_catalog.format_message(definition.name, group=note.groups, node=node, cause=note.cause)
-    set_reported_prose(event, message=message)
+    # The availability report shows the cause of an interruption.
+    set_reported_prose(event, message=message, cause=note.cause if note.reason == "GroupInterrupted" else "")
     return event

@@ -9,6 +9,7 @@ from typing import Any, cast
 
 import pytest
 
+from hasys.guard.client import FenceReport
 from hasys.manager.database import Database
 from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability
 from hasys.manager.history.event_store import ALL_TIME, TimeSpan
@@ -16,6 +17,7 @@ from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupStatePeriod, OutageTracker
 from hasys.observation.reader import ServingGroup, serving_groups
+from hasys.reconciler.guard.report_forwarder import note_to_event
 from hasys.util import group_state_files
 from hasys.util.group_state_files import GroupState
 from hasys.v1 import api_pb2 as api
@@ -421,3 +423,13 @@ def test_reboot_of_a_survivor_is_one_interruption_although_its_store_responds_be
     harness.run(12, without_majority("n1", policy="gateway"))
     harness.serve(20, "n1", since=harness.now, policy="gateway")
     assert [item.duration / 1e6 for item in harness.report().interruptions] == [pytest.approx(18, abs=1)]
+
+
+def test_freeze_that_a_guard_reports_is_unplanned_and_has_its_cause() -> None:
+    notes = (("GroupInterrupted", 50, "lease expired"), ("GroupRestored", 60, ""))
+    events = [
+        note_to_event(FenceReport(serial=at, time=T0 + at, reason=reason, groups="web", epoch=1, cause=cause), "n1")
+        for reason, at, cause in notes
+    ]
+    (interruption,) = TrackerHarness("gateway").report(events).interruptions
+    assert (interruption.cause, interruption.planned) == ("lease expired", False)
