@@ -27,7 +27,7 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
     if node == assignment.node:
         if state is NodeState.LOST:
             return state.value
-        if group.phase in (Phase.RUNNING, Phase.DEGRADED):
+        if group.phase in (Phase.RUNNING, Phase.DEGRADED) or is_being_adopted(group):
             return ACTIVE
         if group.phase in (Phase.FAILED, Phase.BLOCKED) and not group_dependencies.is_waiting_for_dependency(group):
             return FAILED
@@ -43,6 +43,11 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
     ) is not None or node_selection.find_preflight_problem(node, group, view):
         return NodeState.NOT_READY.value
     return FAILED if node in group.record.failures else STANDBY
+
+
+def is_being_adopted(group: Group) -> bool:
+    """Return whether a recorded failover only confirms a takeover, so that the group is already on its new node."""
+    return group.phase is Phase.FAILING_OVER and group.assignment.node in group.seen.override_epochs
 
 
 def _find_unadopted_survivor(group: Group, view: ClusterView) -> str:

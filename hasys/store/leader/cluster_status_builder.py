@@ -30,7 +30,7 @@ from hasys.model.placement_records import NodeState, Phase
 from hasys.model.terms import standard_term
 from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import group_rules, network_fault_failover
-from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
+from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, is_being_adopted, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import (
     classify_problem,
@@ -328,6 +328,8 @@ class StatusBuilder:
         if view is None or info is None:
             set_prose(result, reason=reason)
             return result
+        if is_being_adopted(info):
+            result.phase, reason = Phase.RUNNING.value, ""
         hindered = {}
         for candidate in info.candidates:
             result.nodes[candidate.node] = role_of(candidate.node, info, view)

@@ -9,7 +9,7 @@ import pytest
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation
 from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
+from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, is_being_adopted, role_of
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.directories import NOW, make_group, make_view
@@ -51,3 +51,11 @@ def test_survivor_is_the_active_while_the_assigned_node_returns(overrides: dict[
     )
     view = replace(view, nodes={**view.nodes, "n1": booting}, leader_since=NOW, silent_since=NOW)
     assert [node for node in ("n1", "n2") if role_of(node, group, view) == ACTIVE] == [active]
+
+
+@pytest.mark.parametrize(("overrides", "is_running"), [({}, False), ({"n1": 2}, False), ({"n2": 2}, True)])
+def test_adoption_is_no_failover(overrides: dict[str, int], is_running: bool) -> None:
+    group = make_group(seen=GroupObservation(override_epochs=overrides))
+    assignment = group.assignment.adopt_override("n2", 2, "")
+    group = replace(group, record=replace(group.record, phase=Phase.FAILING_OVER, assignment=assignment))
+    assert is_being_adopted(group) == (role_of("n2", group, make_view(group)) == ACTIVE) == is_running
