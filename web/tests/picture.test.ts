@@ -212,6 +212,14 @@ describe('shapes', () => {
     expect(draw(cluster).tiebreakers[0]?.status.word).toBe(word)
   })
 
+  test('the router is not blamed for the missing heartbeats of a node that is confirmed to be off', () => {
+    const guard = { armed: true, message: 'no heartbeats are exchanged with n2' }
+    const nodes = [node('n1', 1, { guard }), node('n2', 2, { state: 'Lost' })]
+    const getWord = (voters: number) =>
+      draw(build(nodes, {}, { policy: 'gateway', voters })).tiebreakers[0]?.status.word
+    expect([1, 2].map(getWord)).toEqual(['notNeeded', 'unusable'])
+  })
+
   test('a competing node is not called down', () => {
     const cluster = build(trio({}, { state: 'Lost' }), {}, { rival: 'n2' })
     expect(words(cluster).n2).toBe('competing')

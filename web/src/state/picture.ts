@@ -2,6 +2,7 @@
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
 import type { NodeFigures } from '../generated/hasys/v1/monitors_pb'
+import { getLostNodes } from './alerts'
 import {
   type Cable,
   type Gateway,
@@ -173,6 +174,9 @@ const NOT_NEEDED: Status = { condition: 'stopped', word: 'notNeeded' }
 
 /** Return whether the group's node has excluded its lost peer, after which it serves without the router. */
 function isServingAlone(cluster: Cluster, view: GroupView): boolean {
+  // One of two nodes has a quorum only after an operator has confirmed that the other is off.
+  if (cluster.view?.quorum)
+    return isMeasured(cluster, view) && cluster.view.voters === 1 && getLostNodes(cluster).length > 0
   const isWaiting = ['WritesPaused', 'WritesBlocked'].includes(view.typedReason?.kind ?? '')
   return isMeasured(cluster, view) && view.typedAlone?.kind === 'StandbysUnreachable' && !isWaiting
 }
