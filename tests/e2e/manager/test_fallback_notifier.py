@@ -17,6 +17,7 @@ MAX_ALERT_DELAY_SECONDS = 15.0
 
 @pytest.mark.timeout(300)
 def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None:
+    """The witness runs a second notifier, which must stay silent until the first one is lost too."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -17,8 +17,9 @@ from hasys.lab.cluster import address_manifest, application_manifest, group_mani
 from hasys.lab.instruments import Probe
 from hasys.lab.shell import until
 from tests.support.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.manager import Alert, Manager
+from tests.support.lab.pair import GatewayCluster
 from tests.support.messages import has_message
 
 MAX_ALERT_DELAY_SECONDS = 15.0
@@ -54,7 +55,7 @@ class MonitoredCluster:
         self.client.wait_answer(60)
         print(f"recovery: {self.manager.receiver.wait(reason, started_at).subject}")
         self.manager.receiver.wait("GroupRecovered", started_at)
-        self.cluster.wait_settled(GROUP, redundant=self.cluster.witness is not None)
+        self.cluster.wait_settled(GROUP)
 
     def compare_downtime(self, since: float, down_before: float) -> None:
         measured = self.client.outage(since).longest
@@ -69,21 +70,22 @@ def _held_groups(cluster: Cluster, node: str) -> list[str]:
 
 
 @contextmanager
-def _monitored(witness: str | None) -> Iterator[MonitoredCluster]:
+def _monitored(create_cluster: Callable[[Lab], Cluster] = GatewayCluster) -> Iterator[MonitoredCluster]:
     with lab_or_skip() as lab:
-        cluster = Cluster(lab, witness=witness)
+        cluster = create_cluster(lab)
         cluster.start()
         cluster.wait_ready(60)
         cluster.apply(group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER))
         manager = Manager(cluster)
-        cluster.wait_settled(GROUP, redundant=witness is not None)
+        cluster.wait_settled(GROUP)
         client = lab.http_probe(VIP, PORT)
         client.wait_answer(30)
         yield MonitoredCluster(cluster, manager, client)
 
 
 def test_majority_loss_and_total_outage_are_alerted_and_counted_as_downtime() -> None:
-    with _monitored("w") as monitored:
+    """The cluster has a witness, because the survivor of a pair takes over without a forced failover."""
+    with _monitored(Cluster) as monitored:
         survivor = {"n1": "n2", "n2": "n1"}[active := monitored.cluster.wait_running(GROUP)]
         down = monitored.manager.report(GROUP).down
         fault_time = monitored.power_off("w", active)
@@ -111,7 +113,7 @@ def test_majority_loss_and_total_outage_are_alerted_and_counted_as_downtime() ->
 
 
 def test_two_nodes_alert_without_counting_downtime_while_active_keeps_serving() -> None:
-    with _monitored(None) as monitored:
+    with _monitored() as monitored:
         standby = {"n1": "n2", "n2": "n1"}[monitored.cluster.wait_running(GROUP)]
         down = monitored.manager.report(GROUP).down
         fault_time = monitored.power_off(standby)

@@ -28,6 +28,12 @@ def manager(lab: Lab) -> InstalledManager:
     return InstalledManager(lab)
 
 
+@pytest.fixture
+def manager_with_witness(lab: Lab) -> InstalledManager:
+    """Return a manager that stops without a majority, or that can be reconfigured while a node is off."""
+    return InstalledManager(lab, has_witness=True)
+
+
 def add_users_until_failure(browser: Browser, acknowledged: list[str]) -> None:
     with suppress(LabError):
         for number in range(10_000):
@@ -135,7 +141,10 @@ def wait_for_audit_entry(browser: Browser, node: str) -> None:
 
 
 @pytest.mark.deep
-def test_former_active_serves_an_emergency_instance_until_the_majority_returns(manager: InstalledManager) -> None:
+def test_former_active_serves_an_emergency_instance_until_the_majority_returns(
+    manager_with_witness: InstalledManager,
+) -> None:
+    manager = manager_with_witness
     manager.protect()
     main = manager.browser()
     main.log_in()
@@ -161,7 +170,8 @@ def test_former_active_serves_an_emergency_instance_until_the_majority_returns(m
 
 
 @pytest.mark.deep
-def test_rebooted_standby_rescues_the_manager_with_a_task(manager: InstalledManager) -> None:
+def test_rebooted_standby_rescues_the_manager_with_a_task(manager_with_witness: InstalledManager) -> None:
+    manager = manager_with_witness
     manager.protect()
     main = manager.browser()
     main.log_in()
@@ -208,7 +218,8 @@ def test_failed_attempt_leaves_the_manager_as_it_was(manager: InstalledManager) 
 
 
 @pytest.mark.deep
-def test_replacement_of_a_lost_node_can_run_the_manager(manager: InstalledManager) -> None:
+def test_replacement_of_a_lost_node_can_run_the_manager(manager_with_witness: InstalledManager) -> None:
+    manager = manager_with_witness
     manager.protect()
     browser = manager.browser()
     browser.log_in()

@@ -16,7 +16,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
 
 
 def test_page_protects_the_manager_reconnects_and_leads_to_an_emergency_instance(lab: Lab, tmp_path: Path) -> None:
-    manager = InstalledManager(lab)
+    """The cluster has a witness, because the survivor of a pair keeps running the manager itself."""
+    manager = InstalledManager(lab, has_witness=True)
     with ui.browser_in(f"/run/netns/{lab.client.netns}", {}, tmp_path) as browser:
         tab = ui.log_in(browser, "https://10.77.0.1:7443/clusters", "kim", PASSWORD)
         ui.click(tab, "Make highly available")

@@ -41,6 +41,7 @@ def timeline_of(cluster: Cluster, group: str, kind: str) -> dict[str, Any]:
 
 @proves("I6")
 def test_i6_failover_has_timeline_and_is_counted_by_surviving_node(lab: Lab) -> None:
+    """The cluster has a witness, because only a leader records the grant of a group in the timeline."""
     cluster = Cluster(lab)
     for node in cluster.nodes:
         with (cluster.folder / node / "node.yaml").open("a") as file:

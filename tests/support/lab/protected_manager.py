@@ -14,6 +14,7 @@ from hasys.lab.shell import LabError, in_netns, until
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.manager import PORT, Receiver
+from tests.support.lab.pair import GatewayCluster
 
 VIP = "10.77.0.100"
 PASSWORD = "correct horse battery staple"
@@ -81,8 +82,9 @@ class Browser:
 class InstalledManager:
     """A cluster whose node n1 runs a manager with the administrator kim, the user lee, and a webhook contact."""
 
-    def __init__(self, lab: Lab) -> None:
-        self.lab, self.cluster, self.receiver = lab, Cluster(lab), Receiver(lab)
+    def __init__(self, lab: Lab, *, has_witness: bool = False) -> None:
+        self.lab, self.receiver = lab, Receiver(lab)
+        self.cluster = Cluster(lab) if has_witness else GatewayCluster(lab)
         self.certificate = ""
         lab.record.data.chmod(0o711)
         with skip_without_systemd():
