@@ -1,4 +1,4 @@
-"""Fixtures for the browser tests: a browser, and one shared cluster as ``hasys demo --manager`` creates it."""
+"""Fixtures for the browser tests: a browser, and one shared pair with the manager of ``hasys demo --manager``."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
-from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from tests import ROOT
+from tests.e2e.browser.demo_groups import PORT, VIP, start_demo_groups
 from tests.e2e.browser.demo_manager import run_manager
 from tests.e2e.browser.rights import log_in_as, set_ceiling
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.lab.pair import start_pair
 
 __all__ = ["log_in_as", "set_ceiling"]
 
 INDEX_HTML = ROOT / "hasys/manager/page/index.html"
-VIP, PORT = "10.77.0.100", 8080
 UI_TIMEOUT_MS = 20_000
 """The time within which an element must appear. It allows for a busy machine."""
 
@@ -37,20 +37,10 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
-    """Yield a cluster with two groups: ``web`` on two nodes and ``report`` on one."""
+    """Yield the README's pair. A module that needs a witness imports the fixtures of ``with_witness``."""
     with lab_or_skip() as lab:
-        demo = Cluster(lab)
-        demo.start()
-        demo.wait_ready()
-        serve = ["python3", "-m", "http.server", str(PORT), "--directory", "/srv"]
-        demo.apply(group_manifest("web") + address_manifest(f"{VIP}/24") + application_manifest(serve))
-        demo.apply(
-            group_manifest("report", nodes={"n2": 0})
-            + address_manifest("10.77.0.101/24", "report-ip", "report")
-            + application_manifest(["sleep", "infinity"], "report-app", "report")
-        )
-        demo.wait_redundant("web")
-        demo.wait_running("report")
+        demo = start_pair(lab)
+        start_demo_groups(demo)
         yield demo
 
 

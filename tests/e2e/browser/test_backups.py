@@ -23,6 +23,7 @@ from tests.support.backups.servers import sftp_server
 from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.lab.pair import GatewayCluster
 
 __all__ = ["start_user"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
@@ -34,9 +35,9 @@ PASSPHRASE = "a7%x $HOME #암호 'q' \\n @"
 
 @pytest.fixture
 def shop() -> Iterator[Cluster]:
-    """Yield a cluster whose group ``shop`` runs on n1 and has 301 documents."""
+    """Yield a pair whose group ``shop`` runs on n1 and has 301 documents."""
     with lab_or_skip() as lab:
-        cluster = Cluster(lab)
+        cluster = GatewayCluster(lab)
         cluster.start()
         replicated_directory.mount_node_disks(cluster)
         write_documents(cluster, "intact")

@@ -4,39 +4,24 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Page, expect
 
 from hasys.config import LEASE_PORT
 from hasys.lab.cluster import group_manifest
 from hasys.lab.machine import Machine
 from tests.e2e.browser.navigation import visit
+from tests.e2e.browser.picture import expect_faults, place
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
+from tests.support.lab.router import ROUTER
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-GATEWAY = "10.77.0.254"
 OTHER_NODE = {"n1": "n2", "n2": "n1"}
-RECOVERY_MS = 90_000
-"""An interface that has failed several times is trusted again only after up to a minute."""
-
-
-def place(page: Page, name: str) -> Locator:
-    return page.get_by_role("figure").get_by_role("group", name=name, exact=True)
-
-
-def expect_faults(page: Page, faults: Mapping[str, str]) -> None:
-    """Wait until each of the places shows its text, and no other cable, network, device or disk shows a fault."""
-    for name, text in faults.items():
-        expect(place(page, name)).to_contain_text(text)
-    faulty = page.locator("span[data-health=failed], span[data-health=degraded]")
-    expect(page.get_by_role("figure").locator("fieldset").filter(has=faulty)).to_have_count(
-        len(faults), timeout=RECOVERY_MS
-    )
 
 
 @contextmanager
@@ -78,21 +63,19 @@ def test_heartbeat_fault_is_shown_at_the_cable_that_has_it(page: Page, cluster: 
     with unplugged(cluster.machine(standby), 1):
         expect_faults(page, {f"{standby}: Heartbeat network 2": "No link"})
     expect_faults(page, {})
-    cluster.machine("w").drop(networks=[1])
-    expect_faults(page, {"Witness": "No heartbeat"})
     cluster.machine(standby).drop(networks=[1])
     cables = {f"{node}: Heartbeat network 2": "No heartbeat" for node in cluster.nodes}
-    expect_faults(page, {"Heartbeat network 2": "Network down", "Witness": "No heartbeat", **cables})
+    expect_faults(page, {"Heartbeat network 2": "Network down", **cables})
 
 
 @pytest.mark.deep
 @proves("F3")
 def test_public_cable_and_gateway_faults_are_told_apart(page: Page, cluster: Cluster, standby: str) -> None:
-    gateway = cluster.lab.machines.get("gw") or cluster.lab.machine("gw", 254)
+    gateway = cluster.lab.machines["router"]
     for node in cluster.nodes:
-        cluster.machine(node).run("ip", "route", "replace", "default", "via", GATEWAY)
+        cluster.machine(node).run("ip", "route", "replace", "default", "via", ROUTER)
     try:
-        expect(place(page, "Gateway")).to_contain_text(f"{GATEWAY}Responds")
+        expect(place(page, "Gateway")).to_contain_text(f"{ROUTER}Responds")
         expect_faults(page, {})
         with unplugged(gateway, 0):
             expect_faults(page, {"Gateway": "No response"})
