@@ -89,7 +89,7 @@ class Reporter(ChangeSender):
         self._last_reported: dict[Ref, ReportedStatus] = {}
         self._pending: dict[Ref, ReportedStatus] = {}
         self._pending_replicas: dict[Ref, pb.CopyStatus] = {}
-        self.outbox, self._flush_lock = EventOutbox(outbox_file), anyio.Lock()
+        self.outbox, self._flush_lock = EventOutbox(outbox_file, wall_clock), anyio.Lock()
         self.unsent_backups: dict[str, pb.GroupBackupStatus] = {}
         """The status of each group's backups while the store cannot accept it. The schedule repeats the report."""
         self._recent_repairs: dict[tuple[str, Ref], deque[float]] = {}

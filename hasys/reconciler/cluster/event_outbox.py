@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 import secrets
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from itertools import islice
 from pathlib import Path
 
@@ -30,18 +30,21 @@ SAVE_AFTER_SECONDS = 0.5
 SAVE_RETRY_SECONDS = 5.0
 MAX_AGE_SECONDS = 3600.0
 """An older event keeps the time of this node's clock, which users have already seen."""
+WRONG_DATE_SECONDS = 86_400.0
+"""A larger step of the clock corrects the date. A smaller one may only be the end of a pause of the machine."""
 
 
 class EventOutbox(ChangeSender):
     """The uncommitted events, oldest first. Without a ``path``, they are kept only in memory."""
 
-    def __init__(self, path: Path | None = None) -> None:
+    def __init__(self, path: Path | None, wall_clock: Callable[[], float]) -> None:
         super().__init__("cannot save the uncommitted events", SAVE_AFTER_SECONDS)
-        self._path = path
+        self._path, self._wall_clock = path, wall_clock
         self._events: dict[str, pb.Event] = {}
         self._observed_at: dict[str, float] = {}
         """The time of each event on the event loop's clock, unless an earlier agent observed it."""
-        self._saved: set[str] = set()
+        self._saved: dict[str, int] = {}
+        """The date of each event in the file, in seconds since 1970."""
         self._is_loaded = False
         self._has_save_failed = False
         self._progress = anyio.Event()
@@ -61,10 +64,12 @@ class EventOutbox(ChangeSender):
 
     def list_events(self) -> Collection[pb.Event]:
         """Return the events. They must not be modified."""
+        self._correct_dates()
         return self._events.values()
 
     def take_batch(self, size: int) -> tuple[pb.Event, ...]:
         """Return copies of the oldest events with their ages, from which the leader dates them on its own clock."""
+        self._correct_dates()
         now, batch = anyio.current_time(), store_pb2.Observation(events=islice(self._events.values(), size)).events
         for event in batch:
             if (age := now - self._observed_at.get(event.id, -math.inf)) < MAX_AGE_SECONDS:
@@ -95,17 +100,29 @@ class EventOutbox(ChangeSender):
                 log.warning("%s: cannot read the uncommitted events: %s", self._path, error)
                 saved = []
             self._events = {event.id: event for event in saved} | self._events
-            self._saved, self._is_loaded = {event.id for event in saved}, True
+            self._saved, self._is_loaded = {event.id: event.time.seconds for event in saved}, True
 
     async def save(self) -> None:
         """Bring the file up to date. May raise ``OSError``."""
         await self.load()
         async with self._lock:
+            self._correct_dates()
             events = dict(self._events)
-            if self._path is not None and events.keys() != self._saved:
+            dates = {key: event.time.seconds for key, event in events.items()}
+            if self._path is not None and dates != self._saved:
                 await to_thread.run_sync(write, self._path, events.values(), abandon_on_cancel=True)
-                self._saved = set(events)
+                self._saved = dates
                 self._notify()
+
+    def _correct_dates(self) -> None:
+        """Date this agent's events again if the clock has been set since, as it is after a boot with a dead battery."""
+        if not self._observed_at:
+            return
+        offset = self._wall_clock() - anyio.current_time()
+        for key, observed_at in self._observed_at.items():
+            if abs(observed_at + offset - self._events[key].time.seconds) > WRONG_DATE_SECONDS:
+                self._events[key].time.FromNanoseconds(round((observed_at + offset) * 1e9))
+                self.schedule_send()
 
     async def _send(self) -> None:
         due_at = anyio.current_time() - SAVE_AFTER_SECONDS

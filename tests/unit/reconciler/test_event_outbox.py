@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,7 @@ from tests.support.reconciler.fakes import NODE, VIP_REF, FakeStoreClient
 pytestmark = pytest.mark.anyio
 
 FOREVER = 10**9
+TODAY, YEAR = 1_800_000_000, 365 * 86_400
 
 
 @pytest.fixture(autouse=True)
@@ -40,10 +41,12 @@ def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def agent(store: Any, directory: Path) -> AsyncIterator[Reporter]:
+async def agent(
+    store: Any, directory: Path, wall_clock: Callable[[], float] = lambda: 1000 + anyio.current_time()
+) -> AsyncIterator[Reporter]:
     """Run a reporter, and end it without notice, as a power failure does."""
     async with anyio.create_task_group() as tasks:
-        reporter = Reporter(store, NODE, lambda: 1000 + anyio.current_time(), directory / "events")
+        reporter = Reporter(store, NODE, wall_clock, directory / "events")
         tasks.start_soon(reporter.run)
         tasks.start_soon(reporter.keep_events)
         yield reporter
@@ -113,3 +116,26 @@ def test_leader_commits_a_repeated_event_once_and_keeps_its_subject() -> None:
         )
         machine.apply(index, store_pb2.Command(mutations=mutations).SerializeToString())
     assert [(o.event.id, o.event.node, o.event.time.seconds) for o in machine.list("Event")] == [("a", "n2", 1000)]
+
+
+@pytest.mark.parametrize("error", [-8 * YEAR, 3 * YEAR])
+async def test_events_get_their_true_date_when_the_clock_is_set(tmp_path: Path, error: int) -> None:
+    """A server with a dead clock battery starts its groups before NTP has set the clock."""
+    began = anyio.current_time()
+    async with agent(without_leader(), tmp_path, lambda: TODAY + error + anyio.current_time() - began) as reporter:
+        reporter.record_event("ResourceStarted", VIP_REF, 1, "")
+        await anyio.sleep(30)
+        error = 0
+        assert [event.time.seconds for event in reporter.outbox.list_events()] == [pytest.approx(TODAY, abs=1)]
+        await anyio.sleep(5)
+    (saved,) = event_outbox.read(tmp_path / "events")
+    assert saved.time.seconds == pytest.approx(TODAY, abs=1)
+
+
+async def test_events_keep_their_time_when_a_paused_machine_resumes(tmp_path: Path) -> None:
+    """Its monotonic clock has stood still, so its wall clock seems to have been set."""
+    began, pause = anyio.current_time(), 0
+    async with agent(without_leader(), tmp_path, lambda: TODAY + pause + anyio.current_time() - began) as reporter:
+        reporter.record_event("ResourceStarted", VIP_REF, 1, "")
+        pause = 3600
+        assert [event.time.seconds for event in reporter.outbox.list_events()] == [pytest.approx(TODAY, abs=1)]
