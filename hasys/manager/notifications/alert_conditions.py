@@ -74,7 +74,7 @@ class ConditionMonitor:
 
         ``alerted`` names the subjects that may have open alerts. ``now`` is in seconds on a monotonic clock.
         """
-        if cluster.outages.is_quorum_in_doubt:
+        if cluster.outages.is_quorum_in_doubt or cluster.outages.is_contact_in_doubt:
             return []
         changes, has_new_alert, is_recovering = {}, False, False
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):

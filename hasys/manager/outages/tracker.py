@@ -175,6 +175,12 @@ class OutageTracker:
         )
 
     @property
+    def is_contact_in_doubt(self) -> bool:
+        """Whether the last member has just fallen silent. Its store may only be restarting, as in a recovery."""
+        last_response = max((received_at for received_at, _ in self._responses.values()), default=-math.inf)
+        return self.reachability is Reachability.UNREACHABLE and self._now - last_response < ALERT_AFTER_SECONDS
+
+    @property
     def is_pair(self) -> bool:
         """Whether the cluster has a two-node policy, or runs like such a cluster because a third voter is absent."""
         return self._has_policy

@@ -159,6 +159,20 @@ async def test_loss_of_the_standby_is_one_warning(pair: Pair, detection: int, op
     assert pair.take_subjects() == [alert, ALL_CLEAR]
 
 
+@pytest.mark.parametrize(("silence", "grades"), [(9, []), (14, ["[Critical]"])])
+async def test_restart_of_the_survivors_store_is_no_emergency(pair: Pair, silence: int, grades: list[str]) -> None:
+    await pair.begin()
+    await pair.take_over()
+    await pair.advance(30)
+    pair.take_subjects()
+    pair.clusters[0].error = "no server responds"
+    await pair.advance(silence)
+    pair.clusters[0].error = ""
+    pair.show_survivor("Running", active="n1", held_by="n1", held_for={"seconds": 60})
+    await pair.advance(3)
+    assert [subject.split()[0] for subject in pair.take_subjects()] == grades
+
+
 async def test_group_that_is_not_taken_over_is_critical(pair: Pair) -> None:
     await pair.begin()
     pair.show_survivor("Blocked")
