@@ -71,7 +71,7 @@ class AgentHost:
 
     def find_duty(self) -> Duty:
         group, nodes = self.group, self._agent.cache.nodes
-        if not self._has_store():  # A Standby cannot know whether its replica is still in sync.
+        if not self.has_store():  # A Standby cannot know whether its replica is still in sync.
             return Duty.FIRST if self._holds_group() and not self._is_stopped_here() else Duty.NONE
         if group.status.assignment.stopped:
             return Duty.NONE
@@ -95,7 +95,7 @@ class AgentHost:
         )
 
     async def report(self, status: pb.GroupBackupStatus) -> None:
-        if not self._has_store():
+        if not self.has_store():
             self._agent.reporter.unsent_backups[self._name] = unsent = copy.deepcopy(status)
             unsent.node = self.node
         await self._agent.store.report_backups(self._name, status)
@@ -136,7 +136,7 @@ class AgentHost:
             )  # fmt: skip
             return await self._upload(description, view, earlier), [*warnings, *summary.notes]
 
-    def _has_store(self) -> bool:
+    def has_store(self) -> bool:
         return self._agent.guard.has_leader and not self._agent.cache.stale
 
     def _holds_group(self) -> bool:
@@ -151,7 +151,7 @@ class AgentHost:
     def _require_current_replica(self, request: BackupRequest) -> None:
         if request.reason != UNDO and (obstacle := self.find_obstacle()):
             raise Refused(obstacle)
-        is_in_sync = self._has_store() and self.node in self.group.status.directories.members
+        is_in_sync = self.has_store() and self.node in self.group.status.directories.members
         if self._has_directories() and not (is_in_sync or self._holds_group()):
             raise Refused(
                 msg(

@@ -48,6 +48,9 @@ class BackupHost(Protocol):
 
     def find_duty(self) -> Duty: ...
 
+    def has_store(self) -> bool:
+        """Return whether ``group`` is current, and reports reach a leader."""
+
     def find_obstacle(self) -> str:
         """Return why nothing may be backed up or deleted now, or ""."""
 

@@ -103,10 +103,14 @@ class GroupSchedule:
 
     # ------------------------------------------------------------ deciding
     async def _work(self) -> None:
+        may_lack_backups = not self._host.has_store()  # This node may have taken some alone before a reboot.
         while True:
             await anyio.sleep(POLL_SECONDS)
             self._scheduled_work, self._working_since = anyio.CancelScope(), anyio.current_time()
             with self._scheduled_work, suppress(HasysError):  # The status and the events have the error.
+                if may_lack_backups and self._duty is not Duty.NONE and self._may_work():
+                    may_lack_backups = False
+                    await self._refresh()
                 if self._may_work() and self._is_backup_wanted():
                     await self._back_up(BackupRequest())
                 if self._may_work() and self._is_maintenance_due():
@@ -247,6 +251,13 @@ class GroupSchedule:
             self._host.record_event("BackupsMissing", ", ".join(sorted(name[:8] for name in missing)))
         self._show(snapshots)
         return snapshots
+
+    async def _refresh(self) -> None:
+        async with self._work_lock:
+            try:
+                await self._list()
+            except Exception as e:  # The next backup reports it.
+                raise _as_hasys_error(e) from None
 
     def _list_expected(self) -> set[str]:
         """Return known snapshots that cannot have expired. An append-only repository has its own rules for that."""

@@ -88,6 +88,9 @@ class Host:
     def find_duty(self) -> Duty:
         return self.duty
 
+    def has_store(self) -> bool:
+        return self.repository.has_leader
+
     def find_obstacle(self) -> str:
         return self.obstacle
 
@@ -141,6 +144,14 @@ async def test_one_backup_follows_a_restore_at_once(world: World) -> None:
     await world.run(0.2)
     world.group.status.restore.MergeFrom(pb.RestoreStatus(phase="Restored", updated={"seconds": int(world.now())}))
     assert await world.run(0.5) == ["n2"]
+
+
+async def test_backup_of_a_lone_survivor_is_not_forgotten_at_its_reboot(world: World) -> None:
+    await world.run(0.2)
+    world.has_leader, world.standby.duty, world.active.duty = False, Duty.NONE, Duty.FIRST
+    await GroupSchedule(world.active, world.now).back_up(BackupRequest(reason="Requested"))
+    assert await world.run(0.3, lambda: setattr(world, "has_leader", True)) == []
+    assert [info.node for info in world.group.status.backup.backups] == ["n2", "n1"]
 
 
 async def test_lone_survivor_continues_from_the_repository(world: World) -> None:
