@@ -114,7 +114,8 @@ class LoneHistory(ChangeSender):
         )
         previous = stored.node or stored.last_node
         if previous in ("", self._node) or any(earlier):
-            return build_event("RestartOnNode", ref, self._node, report.epoch, report.cause)
+            cause = msg("lone_history.restart", "this node continues alone, because the other one does not respond")
+            return build_event("RestartOnNode", ref, self._node, report.epoch, cause)
         silence = (await self._guard.fetch_status()).get("silence", 0.0)
         return build_event("FailoverStarted", ref, self._node, report.epoch, report.cause, silence, previous=previous)
 

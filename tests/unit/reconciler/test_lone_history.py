@@ -125,7 +125,10 @@ async def test_takeover_is_a_failover_and_its_repetition_after_a_reboot_is_a_res
     first.id = "first"
     node.reporter.queue_event(first)
     assert (await node.history.describe_takeover(TAKEOVER, "first")).reason == "FailoverStarted"
-    assert (await node.history.describe_takeover(TAKEOVER, "second")).reason == "RestartOnNode"
+    second = await node.history.describe_takeover(TAKEOVER, "second")
+    assert second.reason == "RestartOnNode"
+    assert TAKEOVER.cause in first.message
+    assert TAKEOVER.cause not in second.message
     node.by_policy = False
     assert await node.history.describe_takeover(TAKEOVER, "forced") is None
 
