@@ -35,6 +35,8 @@ TRANSITION_REASONS = (
     "OathAdopted",
 )
 """The reasons of the events that can change whether a group serves."""
+_SAMPLE_MICROS = 1_000_000
+"""The manager may see the end of a planned stop this much later than its event, which is no further outage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +145,9 @@ def _overlay_observed_period(intervals: Sequence[ServingInterval], period: Group
         begin, end = max(interval.begin, period.begin), min(interval.end, period.end)
         parts = [interval]
         is_restart = interval.reported == INTERRUPTED and interval.begin >= period.begin
-        if begin < end and ((serving and not is_restart) or interval.serving is not False):
+        is_last_sample = serving is False and interval.begin > max(period.begin, period.end - _SAMPLE_MICROS)
+        is_remainder = is_last_sample and result and result[-1].planned
+        if begin < end and not is_remainder and ((serving and not is_restart) or interval.serving is not False):
             parts = [
                 replace(interval, end=begin),
                 ServingInterval(begin, end, serving, period.cause),

@@ -297,6 +297,24 @@ async def test_reboot_of_the_survivor_has_its_own_row(pair: Pair) -> None:
     assert rows == [("failover", pytest.approx(7, abs=1)), ("outage", pytest.approx(20, abs=1))]
 
 
+async def test_orderly_reboot_of_the_survivor_leaves_no_unplanned_remainder(pair: Pair) -> None:
+    await pair.begin()
+    await pair.take_over()
+    await pair.advance(20)
+    await pair.observe("GroupStopped", 2)
+    pair.clusters[0].error = "no server responds"
+    await pair.advance(17)
+    await pair.observe("RestartOnNode", 2)
+    await pair.advance(3)
+    await pair.observe("GroupRunning", 2)
+    pair.clusters[0].error = ""
+    pair.show_survivor("Running", active="n1", held_by="n1", held_for={"nanos": 980_000_000})
+    await pair.advance(1)
+    pair.clusters[0].status.groups[0].held_for.seconds = 10
+    await pair.advance(10)
+    assert [round(seconds) for seconds, _ in await pair.list_interruptions()][1:] == [20]
+
+
 async def test_takeover_that_is_repeated_after_a_reboot_does_not_replace_the_failover(pair: Pair) -> None:
     await pair.begin()
     await pair.take_over()
