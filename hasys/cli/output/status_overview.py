@@ -38,7 +38,8 @@ from hasys.v1 import api_pb2 as api
 _COLUMNS = ("GROUP", "STATE", "ACTIVE", "STANDBY", "ADDRESS", "DATA", "REDUNDANT")
 _MAX_NODES = 8
 """In a larger cluster, the nodes that are ready are only counted."""
-_CURRENT_STATES = ("Writing", "InStep", "Primary")
+_PRIMARY_STATES = ("Writing", "Primary")
+_CURRENT_STATES = (*_PRIMARY_STATES, "InStep")
 _RESYNC_STATES = ("Joining", "Copying", "Rewinding")
 _NORMAL_MONITOR_STATES = ("Ok", "Waiting", "")
 _COMPETING = msg("overview.competing", "on the other side")
@@ -157,6 +158,8 @@ def _data_cell(group: api.GroupView, lost: Collection[str]) -> Text:
     states = Counter(state if node not in lost else "Unknown" for node, state in replicas)
     nodes = {node for node, _ in replicas}
     outdated = {node for node, state in replicas if node in lost or state not in (*_CURRENT_STATES, "Following")}
+    if is_serving(group) and group.active:  # A former Active that returns has not replaced its last report yet.
+        outdated |= {node for node, state in replicas if state in _PRIMARY_STATES and node != group.active}
     volumes = {resource.state for resource in group.resources if resource.kind == "Volume"}
     if "Failed" in volumes or states["Broken"]:
         text, style = msg("overview.data_broken", "broken"), "bold red"

@@ -56,6 +56,13 @@ def test_status_after_a_failover_begins_with_the_service(hasys: Run, cluster: Fa
     assert parsed["groups"][0]["failover"] == {"node": "n1", "time": FAILED_AT, "took": "6.8s"}
 
 
+def test_returning_node_is_not_in_sync_by_its_report_from_before_the_failover(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.view = healthy_pair()
+    replicas = [{"node": node, "state": "Primary"} for node in ("n1", "n2")]
+    cluster.view.groups[0].resources.add(kind="PostgreSQL", name="db", state="Running", database={"replicas": replicas})
+    assert "not replicated" in hasys("status").stdout.splitlines()[1]
+
+
 def test_other_commands_agree_after_a_failover(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = survivor()
     check, doctor = hasys("check"), hasys("doctor", "crm").stdout
