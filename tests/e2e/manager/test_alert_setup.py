@@ -20,6 +20,7 @@ from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.manager import Receiver
+from tests.support.lab.pair import GatewayCluster
 from tests.support.lab.protected_manager import PASSWORD, Browser
 from tests.support.manager.notifications.mailbox import Mailbox
 from tests.support.messages import has_message
@@ -53,10 +54,7 @@ def _start_mail_server(lab: Lab) -> Mailbox:
 @pytest.mark.timeout(900)
 def test_one_command_reports_the_death_of_the_managers_server() -> None:
     with lab_or_skip() as lab:
-        cluster, mailbox = (
-            Cluster(lab, witness=None, profile="wan"),
-            _start_mail_server(lab),
-        )
+        cluster, mailbox = GatewayCluster(lab, "wan"), _start_mail_server(lab)
         lab.record.data.chmod(0o711)
         with skip_without_systemd():
             booted.start(cluster, whole=True)
@@ -113,7 +111,10 @@ def test_one_command_reports_the_death_of_the_managers_server() -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("server", ["n2", "n3"])
 def test_advice_after_the_replacement_of_the_managers_server_restores_the_alerts(server: str) -> None:
-    """The new manager is on the server of the notifier, or on the new server."""
+    """The new manager is on the server of the notifier, or on the new server.
+
+    The cluster has a witness, because the test changes the members as soon as a node is off.
+    """
     with lab_or_skip() as lab:
         cluster, mailbox = Cluster(lab, profile="wan"), _start_mail_server(lab)
         lab.record.data.chmod(0o711)
