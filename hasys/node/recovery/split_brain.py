@@ -84,7 +84,8 @@ def _refuse_side(group: str, chosen: str, loser: str) -> str:
     """The loser could not take the group back either, until the last-node mode of the chosen side has ended."""
     return msg(
         "recover.side_cannot_serve",
-        "{group} would stay down: {cause}. To keep the side on which it runs, run 'hasys recover --to {node}'",
+        "{group} would stay down: {cause}. To keep the side on which it runs, run 'hasys recover --to {node}'. To "
+        "give that side up anyway, run 'hasys cluster site yield {node}'",
         group=group,
         cause=describe_incomplete_data(chosen),
         node=loser,
