@@ -722,8 +722,8 @@ class GroupReconciler:
         return None
 
     def _record_permitted_event(self) -> None:
-        """Record the ``GroupPermitted`` event once per epoch, unless this agent adopted running resources."""
-        if not self._was_permitted and not any(runner.adopted for runner in self._runners.values()):
+        """Record the ``GroupPermitted`` event once per epoch, unless resources were already running."""
+        if not self._was_permitted and not any(runner.adopted or runner.is_up for runner in self._runners.values()):
             took = anyio.current_time() - self._started_at
             self._context.reporter.record_event("GroupPermitted", Ref("Group", "", self.name), self._epoch, "", took)
         self._was_permitted = True

@@ -89,6 +89,7 @@ async def test_leader_epoch_replaces_override_without_restart(tmp_path: Path, mo
         assert not [line for line in agent.log if line.startswith(("stop", "kill", "start", "del", "release"))]
         assert [line for line in agent.log if line.startswith("plan web@3")]
         assert agent.running == {"app"}
+        assert agent.store.events().count("GroupPermitted") == 1
 
 
 async def test_new_agent_adopts_resources_of_override_that_leader_just_took_over(
