@@ -13,7 +13,7 @@ from hasys.api.client.context import targets_of
 from hasys.api.schema.node_steps.base import (
     NodeStep,
 )
-from hasys.config import TAKEOVER_POLICIES, TIEBREAKER_POLICIES, NodeConfig
+from hasys.config import ARBITER, TAKEOVER_POLICIES, TIEBREAKER_POLICIES, NodeConfig
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.config.state.quarantine import Quarantine
 from hasys.guard import client as guard_client
@@ -34,6 +34,7 @@ from hasys.reconciler.guard.connection import GuardConnection
 from hasys.reconciler.guard.membership_sender import StoreMembershipSender
 from hasys.reconciler.guard.policy_follower import PolicyFollower
 from hasys.reconciler.guard.report_forwarder import GuardReporter
+from hasys.reconciler.guard.service_reporter import Isolation
 from hasys.reconciler.guard.standby_groups_sender import StandbyGroupsSender
 from hasys.reconciler.monitoring.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.monitoring.standby_readiness import StandbyReadiness
@@ -136,7 +137,14 @@ class Components:
         self.standby_sender = StandbyGroupsSender(cache, self.guard, config.name)
         self.standby_sender.is_in_sync = lambda name: name not in self.held_groups and self.replicas.can_take_over(name)
         self.standby_sender.is_enabled = lambda: self.policy.mode.policy in TAKEOVER_POLICIES
-        self.standalone_flag = StandaloneFlag(cache, self.guard.set_standalone)
+        self.isolation = Isolation(
+            config.name, cache, lambda: self.guard.network_faults if self.policy.mode.policy == ARBITER else ()
+        )
+        self.standalone_flag = StandaloneFlag(cache, self._set_standalone)
+
+    async def _set_standalone(self, group: str, standalone: bool) -> bool:
+        is_deferred = standalone and self.isolation.awaits_yield(group)
+        return not is_deferred and await self.guard.set_standalone(group, standalone)
 
     def _create_network_components(self, config: NodeConfig) -> None:
         self.addresses = AddressTable(self._on_addresses_changed)

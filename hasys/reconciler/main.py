@@ -159,6 +159,7 @@ class Agent(Components):
         self.context = self._create_node_context()
         self._local_stops = LocalStops(config.data_dir / "stopped", self.context, store, self.queue.wake_all)
         self._shutdown = LocalShutdown(self.context, self.groups, config)
+        self.isolation.is_shutting_down = lambda: self._shutdown.has_begun
 
     def _create_node_context(self) -> NodeContext:
         shared = self.records, self.outputs, self.mounts

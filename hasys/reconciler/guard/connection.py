@@ -206,6 +206,10 @@ class GuardConnection:
         await self._require_client().submit(protocol.AckOverrideReports(serial))
         self._reports_stored = self._reports_fetched
 
+    @property
+    def network_faults(self) -> tuple[InterfaceFault, ...]:
+        return self._network_faults or ()
+
     async def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
         """Send the complete list of faulty interfaces. A disconnected guard receives it when it reconnects."""
         self._network_faults = faults

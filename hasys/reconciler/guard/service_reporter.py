@@ -3,21 +3,69 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import anyio
 
 from hasys.api.schema.kinds import resource_kind
+from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
 from hasys.config import TAKEOVER_POLICIES
 from hasys.guard.service_report import ServiceReport
 from hasys.model.farm_names import farm_of, is_instance
-from hasys.reconciler.components import Components
+from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.reconciler.components import Components
 
 log = logging.getLogger(__name__)
 
 INTERVAL_SECONDS = 1.0
+YIELD_SECONDS = 30.0
+"""How long the writes of an isolated group wait for a yield. That takes two TTLs if the peer accepts the group."""
+
+
+class Isolation:
+    """Recognizes that no client can reach a group on this node, because the cables are unplugged.
+
+    A shared disk keeps the locks of ``arbiter`` valid, so the peer takes over only if this node yields (decision 0074).
+    ``get_faults`` returns this node's network faults under that policy, and none under the others.
+    """
+
+    def __init__(self, node: str, cache: ObjectCache, get_faults: Callable[[], Collection[InterfaceFault]]) -> None:
+        self._node, self._cache, self._get_faults = node, cache, get_faults
+        self._since: dict[str, float] = {}
+        self.is_shutting_down: Callable[[], bool] = lambda: False
+
+    def describe(self, group: str) -> str:
+        """Return why no address of the group has a link on this node, or ""."""
+        interfaces = self._list_interfaces(group) if self._get_faults() else set()
+        lost = {f.interface: f.text for f in self._get_faults() if f.fault is FaultLevel.LINK}
+        if interfaces and interfaces <= lost.keys():
+            self._since.setdefault(group, anyio.current_time())
+            return lost[min(interfaces)]
+        self._since.pop(group, None)
+        return ""
+
+    def has_fault(self, group: str) -> bool:
+        """Return whether the guard would not claim the group. A silent peer alone may just be unplugged."""
+        faulty = {f.interface for f in self._get_faults() if f.fault is not FaultLevel.SILENT or f.gateway}
+        return bool(faulty and faulty & self._list_interfaces(group))
+
+    def awaits_yield(self, group: str) -> bool:
+        """Return whether writes must not complete without the peer yet, because it could then not take over."""
+        if not self.describe(group) or self.is_shutting_down():
+            return False
+        return anyio.current_time() < self._since[group] + YIELD_SECONDS
+
+    def _list_interfaces(self, group: str) -> set[str]:
+        if self._cache.groups.get(group, pb.Group()).spec.network.lost == pb.GroupNetwork.Never:
+            return set()
+        addresses = (item.spec for item in self._cache.resources(group).values() if isinstance(item, pb.VirtualIP))
+        return {interface for spec in addresses if (interface := monitored_interface_on(spec, self._node))}
 
 
 class ServiceReporter:
@@ -45,7 +93,7 @@ class ServiceReporter:
     def build_report(self) -> ServiceReport:
         agent, groups = self._agent, self._agent.cache.groups
         causes = {
-            name: reconciler.failure or agent.monitors.describe_failover_demand(name)
+            name: reconciler.failure or agent.monitors.describe_failover_demand(name) or agent.isolation.describe(name)
             for name, reconciler in agent.groups.items()
             if name in groups
         }
@@ -80,7 +128,9 @@ class ServiceReporter:
         agent = self._agent
         needs_leader = any(resource_kind(item).handover_needs_leader for item in agent.cache.resources(group).values())
         gates = agent.cache.groups[group].spec.failover.gates
-        has_problem = group in agent.readiness.problems or group in agent.roles.problems
+        has_problem = (
+            group in agent.readiness.problems or group in agent.roles.problems or agent.isolation.has_fault(group)
+        )
         return not (has_problem or needs_leader) and all(agent.monitors.is_ok(group, gate) for gate in gates)
 
     def _anchor_of(self, name: str) -> str:

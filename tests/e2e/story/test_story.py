@@ -43,11 +43,7 @@ STORIES = {
     "gateway-survivor": ("gateway", (steps.active_loses_power, *LIFE_ALONE)),
     "gateway-servers": ("gateway", (*PLANNED_WORK, *LOST_SERVERS)),
     "arbiter-survivor": ("arbiter", (steps.active_loses_power, *LIFE_ALONE)),
-    # An Active that is unplugged keeps its lock on the disk, so nothing takes over.
-    "arbiter-servers": (
-        "arbiter",
-        (*PLANNED_WORK, *LOST_STANDBYS, steps.active_loses_power, steps.lost_servers_return),
-    ),
+    "arbiter-servers": ("arbiter", (*PLANNED_WORK, *LOST_SERVERS)),
     "safe-survivor": ("safe", (steps.standby_loses_power, *LIFE_ALONE)),
     "safe-servers": (
         "safe",

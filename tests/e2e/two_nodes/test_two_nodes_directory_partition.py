@@ -68,6 +68,23 @@ def test_d2_arbiter_gives_group_only_to_replica_with_all_data(tmp_path: Path) ->
         until(lambda: not stage.missing("n1") | stage.missing("n2"), 10, "both to have everything")
 
 
+def test_unplugged_active_yields_although_it_holds_the_lock_and_keeps_writing(tmp_path: Path) -> None:
+    with (
+        shared_disk(tmp_path / "image") as disk,
+        directory_workload("arbiter", "--arbiter", disk.device["n1"], before_start=disk.configure_nodes) as stage,
+    ):
+        assert stage.wait_in_sync() == "n1"
+        first = stage.machine("n1")
+        first.spawn("sh", "-c", "for i in $(seq 600); do date > /srv/log && sync /srv/log || break; sleep 0.1; done")
+        wait_for_writes(stage)
+        first.cable(plugged=False)
+        wait_for_writes(stage, TAKEOVER_SECONDS)
+        assert not stage.missing("n2")
+        first.cable(plugged=True)
+        assert stage.wait_in_sync(60) == "n2"
+        until(lambda: not stage.missing("n1"), 10, "n1 to have everything")
+
+
 @proves("D2", "alone-1")
 @pytest.mark.usefixtures("two_may_run")
 def test_d2_both_write_while_link_is_cut_and_loser_files_are_quarantined() -> None:

@@ -16,6 +16,8 @@ def test_report_lists_failures_with_their_companions_and_the_groups_that_could_s
         "gated": {"failover": {"gates": ["ping"]}},
         "drbd": {},
         "incomplete": {},
+        "unplugged": {},
+        "unsteady": {},
     }
     nodes, resources = [{"name": "n1"}, {"name": "n2"}], {"db": pb.PostgreSQL(), "drbd": pb.ReplicatedVolume()}
     agent = SimpleNamespace(
@@ -28,10 +30,13 @@ def test_report_lists_failures_with_their_companions_and_the_groups_that_could_s
         readiness=SimpleNamespace(problems={"incomplete": "no program"}),
         roles=SimpleNamespace(problems={}),
         held_groups=set(),
+        isolation=SimpleNamespace(
+            describe=lambda name: "no carrier" * (name == "unplugged"), has_fault="unsteady".__eq__
+        ),
     )
     report = ServiceReporter(agent, ()).build_report()
-    assert report.failures == {"app": "exited", "web": "503"}
-    assert report.companions == {"app": {"app", "db"}, "web": {"web"}}
+    assert report.failures == {"app": "exited", "web": "503", "unplugged": "no carrier"}
+    assert report.companions == {"app": {"app", "db"}, "web": {"web"}, "unplugged": {"unplugged"}}
     assert report.ready == specs.keys() - report.unreplicated == {"db"}
 
 
