@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -26,6 +26,8 @@ log = logging.getLogger(__name__)
 INTERVAL_SECONDS = 1.0
 YIELD_SECONDS = 30.0
 """How long the writes of an isolated group wait for a yield. That takes two TTLs if the peer accepts the group."""
+PORT_SECONDS = 30.0
+"""How long a node accepts no group once its link is back. If a switch has rebooted, the Active's link follows."""
 
 
 class Isolation:
@@ -38,6 +40,7 @@ class Isolation:
     def __init__(self, node: str, cache: ObjectCache, get_faults: Callable[[], Collection[InterfaceFault]]) -> None:
         self._node, self._cache, self._get_faults = node, cache, get_faults
         self._since: dict[str, float] = {}
+        self._last_isolated: dict[str, float] = {}
         self.is_shutting_down: Callable[[], bool] = lambda: False
 
     def describe(self, group: str) -> str:
@@ -45,21 +48,30 @@ class Isolation:
         interfaces = self._list_interfaces(group) if self._get_faults() else set()
         lost = {f.interface: f.text for f in self._get_faults() if f.fault is FaultLevel.LINK}
         if interfaces and interfaces <= lost.keys():
+            self._last_isolated[group] = anyio.current_time()
             self._since.setdefault(group, anyio.current_time())
             return lost[min(interfaces)]
         self._since.pop(group, None)
         return ""
 
     def has_fault(self, group: str) -> bool:
-        """Return whether the guard would not claim the group. A silent peer alone may just be unplugged."""
+        """Return whether this node must not accept the group. A silent peer alone may just be unplugged."""
+        if group in self._last_isolated and anyio.current_time() < self._last_isolated[group] + PORT_SECONDS:
+            return True
         faulty = {f.interface for f in self._get_faults() if f.fault is not FaultLevel.SILENT or f.gateway}
         return bool(faulty and faulty & self._list_interfaces(group))
 
     def awaits_yield(self, group: str) -> bool:
         """Return whether writes must not complete without the peer yet, because it could then not take over."""
-        if not self.describe(group) or self.is_shutting_down():
+        groups = self._cache.groups
+        if not (self._get_faults() or self._since) or self.is_shutting_down():
             return False
-        return anyio.current_time() < self._since[group] + YIELD_SECONDS
+        return any(
+            _fails_over(groups[name])
+            and self.describe(name)
+            and anyio.current_time() < self._since[name] + YIELD_SECONDS
+            for name in _list_companions(group, groups)
+        )
 
     def _list_interfaces(self, group: str) -> set[str]:
         if self._cache.groups.get(group, pb.Group()).spec.network.lost == pb.GroupNetwork.Never:
@@ -98,10 +110,7 @@ class ServiceReporter:
             if name in groups
         }
         failures = {name: cause for name, cause in causes.items() if cause and _fails_over(groups[name])}
-        companions = {
-            name: frozenset(other for other in groups if self._anchor_of(other) == self._anchor_of(name))
-            for name in failures
-        }
+        companions = {name: _list_companions(name, groups) for name in failures}
         ready = (farm_of(name) for name, cause in causes.items() if not cause and self._could_start(name))
         unreplicated = (name for name in groups if not self._may_have_replicas(name))
         return ServiceReport(
@@ -133,14 +142,19 @@ class ServiceReporter:
         )
         return not (has_problem or needs_leader) and all(agent.monitors.is_ok(group, gate) for gate in gates)
 
-    def _anchor_of(self, name: str) -> str:
-        """Return the group at the end of the chain of ``withGroup`` rules."""
-        groups = self._agent.cache.groups
-        for _ in groups:
-            if (anchor := groups[name].spec.placement.with_group) not in groups:
-                break
-            name = anchor
-        return name
+
+def _list_companions(group: str, groups: Mapping[str, pb.Group]) -> frozenset[str]:
+    anchor = _find_anchor(group, groups) if group in groups else ""
+    return frozenset(other for other in groups if _find_anchor(other, groups) == anchor)
+
+
+def _find_anchor(name: str, groups: Mapping[str, pb.Group]) -> str:
+    """Return the group at the end of the chain of ``withGroup`` rules."""
+    for _ in groups:
+        if (anchor := groups[name].spec.placement.with_group) not in groups:
+            break
+        name = anchor
+    return name
 
 
 def _fails_over(group: pb.Group) -> bool:
