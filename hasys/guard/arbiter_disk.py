@@ -354,6 +354,7 @@ class Arbiter:
             "met": self.locks.up_to_date,
             "locks": {group: "owned" if claim.owned else "claimed" for group, claim in table.claims.items()},
             "others": sorted(table.peer.claims) if table.peer is not None else [],
+            "peer_locks": sorted(g for g, claim in table.peer.claims.items() if claim.owned) if table.peer else [],
             "peer_standalone": sorted(filter(table.is_peer_standalone, table.peer.claims if table.peer else ())),
         }
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+from collections.abc import Collection
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
@@ -40,6 +41,8 @@ _TIMEOUT_MARGIN_SECONDS = 10.0
 """Added to the longest stop timeout to allow for the start on the other node and for a lost datagram."""
 _LONG_SHUTDOWN_SECONDS = 24 * 3600.0
 """The time that a shutdown gets once a stop has outlasted its usual limit."""
+PEER_LOCK_SECONDS = 10.0
+"""The longest wait for the peer to lock the groups that it has received. A group that fails there may get no lock."""
 _GUARD_TIMEOUT_SECONDS = 1.0
 _POLL_SECONDS = 1.0
 """Interval between two checks whether the cluster still has a majority."""
@@ -156,12 +159,25 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
         with closing(Notifier(os.environ.get("NOTIFY_SOCKET", ""))) as notifier:
             on_stop_progress = _keep_systemd_waiting(notifier, needed, on_progress)
             operation = await _drain_or_abort_on_quorum_loss(cluster, config, spec, timeout, on_stop_progress)
+        if config.arbiter is not None and groups:
+            await _wait_for_peer_locks(cluster, config, groups)
         result = restore_codes(operation.status.message, operation.status.codes) or operation.status.state
         return (
             concat(", ".join(groups), ": ", result)
             if groups
             else msg("hand_over.no_groups", "no group is running on this node")
         )
+
+
+async def _wait_for_peer_locks(cluster: Client, config: NodeConfig, groups: Collection[str]) -> None:
+    """Keep the majority until the peer has the arbiter's locks. Until then, only grants let it run the groups."""
+    with suppress(HasysError, TimeoutError):
+        async with asyncio.timeout(PEER_LOCK_SECONDS), guard.connect(config.guard_socket) as client:
+            stored = (obj.group for obj in (await cluster.list("Group")).objects if obj.group.metadata.name in groups)
+            moved = {group.metadata.name for group in stored if group.status.assignment.node not in ("", config.name)}
+            async for _ in Attempts(math.inf):
+                if moved.issubset((await client.status()).get("arbiter", {}).get("peer_locks", moved)):
+                    return
 
 
 def _keep_systemd_waiting(notifier: Notifier, needed: float, on_progress: ProgressCallback) -> ProgressCallback:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -14,7 +16,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.errors import HasysError, TimedOut
 from hasys.node.supervision import shutdown_drain, shutdown_stop
 from tests.support.cli import virtual_time
-from tests.support.cli.fake_cluster import FakeCluster, web_group
+from tests.support.cli.fake_cluster import FakeCluster, operation_ends, web_group
 
 
 def shutdown_time(
@@ -78,3 +80,31 @@ def test_groups_are_stopped_although_the_guard_answers_late(cluster_dir: Path, m
     monkeypatch.setattr(shutdown_stop, "stop_groups", stop_groups)
     assert virtual_time.run(shutdown_drain._stop_remaining_groups(config, lines.append))
     stop_groups.assert_awaited_once()
+
+
+@pytest.mark.parametrize(("owned_after", "expected"), [(2.0, 2.0), (math.inf, shutdown_drain.PEER_LOCK_SECONDS)])
+def test_node_with_an_arbiter_stays_until_its_peer_has_the_locks(
+    cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, owned_after: float, expected: float
+) -> None:
+    """The peer's grants end with this node. A group that has no lock by then is frozen, and no lock thaws it."""
+    cluster, group = FakeCluster(), web_group()
+    group.status.assignment.node, group.status.assignment.previous_node = "n2", "n1"
+    cluster.put(group)
+    cluster.changes = [operation_ends("Succeeded")]
+
+    async def read_status() -> dict[str, object]:
+        return {"arbiter": {"peer_locks": ["web"] * (virtual_time.now() >= owned_after)}}
+
+    @asynccontextmanager
+    async def connect(_socket: Path) -> AsyncIterator[Mock]:
+        yield Mock(status=read_status)
+
+    monkeypatch.setattr(shutdown_drain.guard, "connect", connect)
+    monkeypatch.setattr(shutdown_drain, "_create_client", lambda _config: cluster)
+    monkeypatch.setattr(shutdown_drain, "_extend_shutdown_timeout", lambda *_: None)
+
+    async def shut_down() -> float:
+        await shutdown_drain._drain_node(replace(load(cluster_dir / "n1"), arbiter=Mock()), print)
+        return virtual_time.now()
+
+    assert virtual_time.run(shut_down()) == pytest.approx(expected, abs=0.3)

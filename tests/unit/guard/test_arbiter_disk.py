@@ -467,7 +467,14 @@ def test_forced_failover_may_acknowledge_writes_although_it_has_no_lock() -> Non
 def test_status_reports_locks_and_peer_contact(standby: ArbiterHarness) -> None:
     arbiter = standby.guard.arbiter
     assert arbiter is not None
-    assert arbiter.to_json() == {"trouble": "", "met": True, "locks": {}, "others": ["web"], "peer_standalone": []}
+    assert arbiter.to_json() == {
+        "trouble": "",
+        "met": True,
+        "locks": {},
+        "others": ["web"],
+        "peer_locks": ["web"],
+        "peer_standalone": [],
+    }
     standby.run_for(LOCK_LIFETIME_SECONDS + 1.5, leader=False, peer=False)
     assert arbiter.to_json()["locks"] == {"web": "claimed"}
 
