@@ -256,6 +256,7 @@ class RequestHandler:
             "fault": guard.step_aside.fault.describe(parts.node),
             "peer_fault": guard.takeover.describe_peer_fault(now),
             "silence": round(guard.takeover.measure_silence(now), 3),
+            "outage": round(guard.takeover.measure_outage(now), 3),
             "starts_in": guard.takeover.estimate_starts(now) if can_start else {},
             "cut_off": is_cut_off,
             "version": health.version,

@@ -21,12 +21,17 @@ from hasys.lease.group_hold_rules import MAJORITY, HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.node_fault import NodeFault
 from hasys.model.timing import format_seconds
 
 CHECK_INTERVAL_SECONDS = 0.5
 """The interval between two checks for groups to take over."""
 OVERDUE_SECONDS = 5.0
 """The time after which a start that was expected, and has not begun, is no longer announced."""
+YIELD_NOTICE_SECONDS = 8.0
+"""For this long after the peer has announced a fault, its yield is expected."""
+MAX_YIELD_SECONDS = 60.0
+"""A fault that is older than this at the time of a yield is not its cause."""
 _DISTANT_PAST = float("-inf")
 
 
@@ -45,6 +50,8 @@ class TwoNodeTakeover:
         They are not retaken until a leader answers.
         """
         self.peer_seen_at = _DISTANT_PAST
+        self._peer_fault = NodeFault.NONE, _DISTANT_PAST
+        """The fault that the peer announces, and since when."""
 
     def on_peer_contact(self, now: float) -> None:
         """Record that another node's store sent any answer. A starting guard also calls this to begin the wait."""
@@ -58,6 +65,8 @@ class TwoNodeTakeover:
         holder, locks, persistent = self._holder, self._locks, self._state.persistent
         if holder.lease_status(now)[0]:
             self.suppressed.clear()
+        if self.tiebreaker is not None and (fault := self.tiebreaker.peer_fault(now)) is not self._peer_fault[0]:
+            self._peer_fault = fault, now
         standbys = {} if holder.is_disarmed else self.standbys
         candidates = {group: standby for group, standby in standbys.items() if group not in self.suppressed}
         has_met_leader = persistent.up_to_date or holder.answered_at > _DISTANT_PAST
@@ -146,6 +155,25 @@ class TwoNodeTakeover:
         holder, by_gateway = self._holder, self._gateway.lease.applied_at if self._gateway else _DISTANT_PAST
         return now - max(self.peer_seen_at, holder.answered_at, by_gateway, holder.claim_table.peer_changed_at)
 
+    def measure_outage(self, now: float) -> float:
+        """Return the seconds since the peer fell silent, or announced the fault for which it is stepping aside."""
+        fault, since = self._peer_fault
+        is_recent = fault is not NodeFault.NONE and now - since < MAX_YIELD_SECONDS
+        return max(self.measure_silence(now), now - since if is_recent else 0.0)
+
+    def _estimate_yielded_starts(self, now: float) -> dict[str, float]:
+        """Return the seconds until this node has the arbiter's lock of each group that its peer is about to yield."""
+        holder, locks, (fault, since) = self._holder, self._locks, self._peer_fault
+        if locks is None or holder.lease_status(now)[0]:
+            return {}
+        accepted = locks.yields.accept(self.standbys, fault) if now - since < YIELD_NOTICE_SECONDS else ()
+        wait = holder.isolation_timeout - holder.measure_isolation(now) + holder.claim_table.lifetime
+        return {
+            group: wait + max(standby.outlives, holder.ttl)
+            for group, standby in self.standbys.items()
+            if locks.has_peer_yielded(group) or (group in accepted and not locks.claim_table.is_peer_standalone(group))
+        }
+
     def estimate_starts(self, now: float) -> dict[str, float]:
         """Return the seconds until each group is expected to start here if the peer stays silent.
 
@@ -153,8 +181,18 @@ class TwoNodeTakeover:
         """
         holder, silence = self._holder, self.measure_silence(now)
         is_silent = silence >= holder.granted_ttl * (0.25 if self._gateway else 1.0)  # Several beats are missing.
-        if holder.policy == MAJORITY or not is_silent:
+        if holder.policy == MAJORITY:
             return {}
+        starts = self._estimate_starts_alone(now, silence) if is_silent else self._estimate_yielded_starts(now)
+        excluded = {*self.suppressed, *holder.contested, *holder.stopped}
+        return {
+            group: max(0.0, seconds)
+            for group, seconds in starts.items()
+            if seconds > -OVERDUE_SECONDS and group not in excluded and not holder.is_group_held_or_releasing(group)
+        }
+
+    def _estimate_starts_alone(self, now: float, silence: float) -> dict[str, float]:
+        holder = self._holder
         until_isolated = holder.isolation_timeout - holder.measure_isolation(now)
         if self._gateway is not None:
             lease = self._gateway.lease
@@ -169,12 +207,7 @@ class TwoNodeTakeover:
         for group in holder.idle_groups_with_token():
             may_resume = not needs_lock or group in holder.locks.claims
             starts[group] = until_isolated if may_resume else _DISTANT_PAST
-        excluded = {*self.suppressed, *holder.contested, *holder.stopped}
-        return {
-            group: max(0.0, seconds)
-            for group, seconds in starts.items()
-            if seconds > -OVERDUE_SECONDS and group not in excluded and not holder.is_group_held_or_releasing(group)
-        }
+        return starts
 
     def owns_whole_farm(self, farm: str, now: float) -> bool:
         """Return whether the policy gives this node every client of a farm that both nodes serve."""

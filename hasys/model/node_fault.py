@@ -32,6 +32,6 @@ class NodeFault(IntEnum):
             NodeFault.DISK: msg("node_fault.disk", "the system disk of {node} has failed", node=node),
             NodeFault.AGENT: msg("node_fault.agent", "the agent of {node} does not respond", node=node),
             NodeFault.DISK_FULL: msg("node_fault.disk_full", "the system disk of {node} is full", node=node),
-            NodeFault.SERVICE: msg("node_fault.service", "a group has failed on {node}", node=node),
+            NodeFault.SERVICE: msg("node_fault.service", "{node} cannot serve a group", node=node),
             NodeFault.STORE: msg("node_fault.store", "the store of {node} cannot run", node=node),
         }[self]

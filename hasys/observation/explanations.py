@@ -42,7 +42,7 @@ def explain_fault(node: str, group: str, guard_status: GuardStatus, *, is_here: 
             node=node,
         )
     write_error = gateway.get("write_error", "")
-    return join_texts("; ", filter(None, (guard_status.get("fault"), write_error, peer_fault)))
+    return join_texts("; ", filter(None, (guard_status.get("fault"), write_error)))
 
 
 def explain_gateway_wait(node: str, group: str, guard_status: GuardStatus) -> str:

@@ -62,6 +62,8 @@ class ObservedGroups:
             self._describe_pending_start(view, seconds)
         else:
             _prepend_reason(view, explain_gateway_wait(node, name, self._guard))
+        if is_permitted and (peer_fault := self._guard.get("peer_fault")):  # It does not impair the group here.
+            _prepend_reason(view, peer_fault)
         if fault := explain_fault(node, name, self._guard, is_here=is_permitted) if seconds is None else "":
             view.phase = Phase.DEGRADED.value if view.phase == Phase.RUNNING else view.phase
             _prepend_reason(view, fault)

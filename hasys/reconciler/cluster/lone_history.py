@@ -116,8 +116,9 @@ class LoneHistory(ChangeSender):
         if previous in ("", self._node) or any(earlier):
             cause = msg("lone_history.restart", "this node continues alone, because the other one does not respond")
             return build_event("RestartOnNode", ref, self._node, report.epoch, cause)
-        silence = (await self._guard.fetch_status()).get("silence", 0.0)
-        return build_event("FailoverStarted", ref, self._node, report.epoch, report.cause, silence, previous=previous)
+        status = await self._guard.fetch_status()
+        outage = status.get("outage", status.get("silence", 0.0))
+        return build_event("FailoverStarted", ref, self._node, report.epoch, report.cause, outage, previous=previous)
 
     # ------------------------------------------------------------------ The peer
     async def run(self) -> None:

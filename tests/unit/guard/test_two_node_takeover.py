@@ -19,6 +19,7 @@ from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.node_fault import NodeFault
 from tests.proofs import proves
 from tests.support.guard.fakes import KEY, TIMING
 from tests.support.guard.token_harness import TokenHarness
@@ -75,6 +76,28 @@ def test_takeover_by_the_arbiter_is_announced_with_its_true_time() -> None:
             break
         announced += [now + seconds for seconds in takeover.estimate_starts(now).values()]
     assert (min(announced), max(announced)) == pytest.approx((now, now), abs=TIMING.ttl)
+
+
+def test_takeover_from_a_peer_that_yields_is_announced_and_dated_from_its_fault() -> None:
+    harness = TokenHarness({}, policy="arbiter")
+    locks, began = ArbiterLocks(harness.holder), harness.loop.time
+    takeover = TwoNodeTakeover(GuardState(PersistentState(), Mock(), lambda state: None), harness.holder, locks)
+    takeover.standbys, locks.yields.ready = {"web": StandbyGroup(5)}, {"web"}
+    harness.holder.answered_at = began
+    peer = ClaimBlock(
+        "n2", 1, 1, locks.claim_table.lifetime, {"web": LockClaim(1, owned=True)}, fault=NodeFault.SERVICE
+    )
+    announced = []
+    for seq in range(200):
+        harness.advance_isolated(0.1 * TIMING.ttl)
+        block = locks.next_claims_to_write(now := harness.loop.time)
+        peer = replace(peer, seq=seq, yielded=frozenset(["web"] * (now - began > 3)))
+        locks.on_round(DiskRound(block, now, block, peer), now)
+        if takeover.check(now, can_serve=True):
+            break
+        announced.append(now + takeover.estimate_starts(now)["web"])
+    assert (min(announced), max(announced)) == pytest.approx((now, now), abs=TIMING.ttl)
+    assert takeover.measure_outage(now) == pytest.approx(now - began, abs=TIMING.ttl)
 
 
 def test_standby_is_ready_only_after_it_has_met_a_leader(standby: TokenHarness) -> None:
