@@ -85,7 +85,10 @@ def test_interrupted_command_is_named_after_a_power_loss_of_all_members(page: Pa
 def test_switchover_from_the_group_page_shows_the_new_active_node(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
     page.get_by_role("table").get_by_text("web", exact=True).click()
-    expect(page.get_by_text(re.compile(f"web has been running on {active} since"))).to_be_visible()
+    # An earlier test may have ended with a takeover, whose adoption does not date the start.
+    expect(
+        page.get_by_text(re.compile(rf"web (has been running on {active} since|is running on {active}\. If)"))
+    ).to_be_visible()
     page.get_by_role("button", name="Switch over").click()
     page.get_by_role("dialog").get_by_role("button", name="Switch over").click()
     standby = {"n1": "n2", "n2": "n1"}[active]
