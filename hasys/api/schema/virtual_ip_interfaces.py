@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from hasys.model.network_faults import bgp_interface
 from hasys.v1 import objects_pb2 as pb
 
@@ -28,3 +30,9 @@ def monitored_interface_on(spec: pb.VirtualIPSpec, node: str) -> str:
     if spec.bgp and applies_to_node(spec, node):
         return bgp_interface(6 if ":" in spec.address else 4)
     return interface_on(spec, node)
+
+
+def list_monitored_interfaces(resources: Iterable[object], node: str) -> set[str]:
+    """Return the monitored interfaces of the virtual IPs among resources of any kind."""
+    addresses = (resource.spec for resource in resources if isinstance(resource, pb.VirtualIP))
+    return {interface for spec in addresses if (interface := monitored_interface_on(spec, node))}

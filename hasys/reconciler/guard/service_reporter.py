@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import anyio
 
 from hasys.api.schema.kinds import resource_kind
-from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
+from hasys.api.schema.virtual_ip_interfaces import list_monitored_interfaces
 from hasys.config import TAKEOVER_POLICIES
 from hasys.guard.service_report import ServiceReport
 from hasys.model.farm_names import farm_of, is_instance
@@ -76,8 +76,7 @@ class Isolation:
     def _list_interfaces(self, group: str) -> set[str]:
         if self._cache.groups.get(group, pb.Group()).spec.network.lost == pb.GroupNetwork.Never:
             return set()
-        addresses = (item.spec for item in self._cache.resources(group).values() if isinstance(item, pb.VirtualIP))
-        return {interface for spec in addresses if (interface := monitored_interface_on(spec, self._node))}
+        return list_monitored_interfaces(self._cache.resources(group).values(), self._node)
 
 
 class ServiceReporter:
