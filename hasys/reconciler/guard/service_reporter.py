@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 INTERVAL_SECONDS = 1.0
-YIELD_SECONDS = 30.0
-"""How long the writes of an isolated group wait for a yield. That takes two TTLs if the peer accepts the group."""
+YIELD_SECONDS = 60.0
+"""How long the writes of an isolated group wait for a yield. It outlasts ``PORT_SECONDS`` after a short outage."""
 PORT_SECONDS = 30.0
 """How long a node accepts no group once its link is back. If a switch has rebooted, the Active's link follows."""
 
