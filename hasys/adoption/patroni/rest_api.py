@@ -7,6 +7,7 @@ import json
 import ssl
 from collections.abc import Mapping
 from contextlib import closing, suppress
+from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import urlsplit
@@ -26,6 +27,10 @@ def split_address(address: object) -> tuple[str, int]:
     if not port.isdecimal():
         raise Refused(msg("adopt_patroni.no_rest_api", "restapi.listen is missing from Patroni's configuration"))
     return host.strip("[]"), int(port)
+
+
+class ConcurrentChange(Refused):
+    """Another client has changed Patroni's configuration during the request."""
 
 
 class RestApi:
@@ -66,17 +71,20 @@ class RestApi:
         return False
 
     def _require_success(self, method: str, path: str, body: object = None) -> dict[str, Any]:
+        refusal = Refused
         try:
             with closing(self._connect()) as connection:
                 content = None if body is None else json.dumps(body)
                 connection.request(method, path, content, self._authorization() if content else {})
                 response = connection.getresponse()
                 cause: object = f"{response.status} {response.reason}"
+                if response.status == HTTPStatus.CONFLICT:
+                    refusal = ConcurrentChange
                 if response.status == 200 and isinstance(result := json.loads(response.read(MAX_RESPONSE_BYTES)), dict):
                     return result
         except (OSError, HTTPException, ValueError) as e:
             cause = e
-        raise Refused(
+        raise refusal(
             msg(
                 "adopt_patroni.request_failed",
                 "{method} {path} to Patroni at {address} failed: {cause}",

@@ -14,7 +14,7 @@ from hasys.adoption.patroni import plan, vip_manager
 from hasys.adoption.patroni.inspection import inspect, locate_server
 from hasys.adoption.patroni.installation import is_on, read_installation
 from hasys.adoption.patroni.plan import StepSettings
-from hasys.adoption.patroni.rest_api import RestApi
+from hasys.adoption.patroni.rest_api import ConcurrentChange, RestApi
 from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import concat, msg
@@ -287,9 +287,7 @@ class _LocalMember:
             try:
                 self._api.set_paused(is_paused)
                 break
-            except Refused as e:  # Patroni answers 409 if another node has made the same change meanwhile.
-                if " 409 " not in str(e):
-                    raise
+            except ConcurrentChange as e:  # Another node has made the same change meanwhile.
                 conflict = e
         else:
             raise conflict

@@ -13,6 +13,7 @@ import pytest
 from hasys.adoption.patroni import plan
 from hasys.adoption.patroni.installation import read_installation
 from hasys.adoption.patroni.plan import LiveCluster, Member, StepSettings
+from hasys.adoption.patroni.rest_api import ConcurrentChange, RestApi
 from hasys.adoption.patroni.steps import _LocalMember
 from hasys.adoption.patroni.vip_manager import VipManager, find_vip_managers
 from hasys.model.errors import Refused
@@ -164,10 +165,21 @@ def test_silent_patroni_does_not_fail_optional_wait_for_synchronous_standby() ->
 
 @pytest.mark.usefixtures("instant_waits")
 def test_pause_is_repeated_after_conflict_until_timeout() -> None:
-    member, conflict = Mock(), Refused("HTTP 409 Conflict")
+    member, conflict = Mock(), ConcurrentChange("HTTP 409 Conflict")
     member._api.set_paused.side_effect = [conflict, None]
     _LocalMember._set_paused(member, True)
     assert member._api.set_paused.call_count == 2
     member._api.set_paused.side_effect = conflict
     with pytest.raises(Refused, match="409"):
         _LocalMember._set_paused(member, True)
+
+
+@pytest.mark.parametrize(("status", "expected"), [(409, ConcurrentChange), (503, Refused)])
+def test_conflict_is_recognized_by_its_http_status(
+    monkeypatch: pytest.MonkeyPatch, status: int, expected: type[Refused]
+) -> None:
+    connection = Mock(getresponse=lambda: Mock(status=status, reason="after 409 attempts"))
+    monkeypatch.setattr(RestApi, "_connect", lambda _: connection)
+    with pytest.raises(Refused) as raised:
+        RestApi({}, "http://localhost:8008").set_paused(True)
+    assert raised.type is expected
