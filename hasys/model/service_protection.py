@@ -6,6 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 
+from hasys.model import compat
+from hasys.model.coded_messages import concat
+
 BOOT_UNITS_LABEL = "boot-units"
 """The label of a SystemdUnit that lists its :attr:`UnitProfile.boot_units`, separated by spaces."""
 GENERATED_UNITS_DIR = "/var/lib/hasys-generated-units"
@@ -78,12 +81,35 @@ class Prerequisites:
 
 
 @dataclass(frozen=True, slots=True)
+class Fix:
+    """A shell command that removes an obstacle. It only adds something, so it is safe to run without reading more."""
+
+    command: str
+    node: str = field(default="", metadata=_LATER)
+    """Where to run it. A node leaves this empty in its own reply."""
+
+
+@dataclass(frozen=True, slots=True)
 class Findings:
     """The result of a check."""
 
     obstacles: tuple[str, ...] = ()
     """The reasons why the service cannot be protected yet, each with its fix."""
     warnings: tuple[str, ...] = ()
+    fixes: tuple[Fix, ...] = field(default=(), metadata=_LATER)
+    """The commands that add the missing accounts and packages, in the order in which they must run."""
+
+    def __add__(self, other: Findings) -> Findings:
+        return Findings(self.obstacles + other.obstacles, self.warnings + other.warnings, self.fixes + other.fixes)
+
+    def on_node(self, node: str) -> Findings:
+        """Return a node's reply with the name of that node in each line and each fix."""
+        commands = [fix.command for fix in self.fixes] or filter(None, map(compat.parse_fix, self.obstacles))
+        return Findings(
+            tuple(concat(node, ": ", line) for line in self.obstacles),
+            tuple(concat(node, ": ", line) for line in self.warnings),
+            tuple(Fix(command, node) for command in commands),
+        )
 
 
 @dataclass(frozen=True, slots=True)

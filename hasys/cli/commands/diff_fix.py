@@ -31,6 +31,7 @@ def fix_differences(group: str, report: ProposalReport, *, yes: bool, dry_run: b
             report.warn(msg("cli_member.warning", "warning: {message}", message=line))
     if obstacles := [line for repair in repairs for line in repair.plan.findings.obstacles]:
         report.obstacles = obstacles
+        report.fixes = [fix for repair in repairs for fix in repair.plan.findings.fixes]
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(join_texts("\n", (summary, *obstacles)))
     _propose(group, [repair for repair in repairs if repair.plan.steps], report)

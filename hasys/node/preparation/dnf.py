@@ -11,6 +11,7 @@ from hasys.model.service_protection import Findings
 from hasys.node.preparation.apt import explain_unresolvable
 from hasys.node.preparation.blueprint import Package, list_names
 from hasys.node.preparation.package_units import quiet_environment
+from hasys.node.protection.prerequisites import describe_missing_packages
 from hasys.util import commands
 from hasys.util.install_hints import ZYPPER, format_command
 
@@ -21,12 +22,7 @@ _INSTALL = ("dnf", "install", "--setopt=install_weak_deps=False", "--setopt=obso
 def check(packages: Sequence[Package], principal: Collection[str]) -> Findings:
     """Resolve the installation. Only packages that are not ``principal`` may have another version."""
     if not shutil.which("dnf"):
-        obstacle = msg(
-            "protect.packages_missing",
-            "packages are missing or not completely installed; run: {command}",
-            command=" ".join((format_command(ZYPPER), *(package.name for package in packages))),
-        )
-        return Findings((obstacle,))
+        return describe_missing_packages(format_command(ZYPPER), (package.name for package in packages))
     try:
         unlisted = _find_unlisted(packages, "--refresh")
     except commands.CommandError as error:

@@ -91,7 +91,7 @@ class Gap:
             findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal)
         space = check_space(self.files, sum(package.size for package in self.packages))
         obstacles = (*self.accounts.obstacles, *busy, *findings.obstacles, *self._check_packages(), *space)
-        return units, Findings((*obstacles, *self.files.obstacles), findings.warnings)
+        return units, Findings((*obstacles, *self.files.obstacles), findings.warnings, findings.fixes)
 
     def describe(self) -> StandbyPlan:
         blueprint, needs = self._blueprint, self._blueprint.needs
@@ -121,7 +121,7 @@ class Gap:
             if unit["LoadState"] == "masked"
         )
         warnings = (*blockers.warnings, *self._warn(), *self.settings.warnings)
-        findings = Findings(tuple(obstacles[:_MAX_FINDINGS]), warnings[:_MAX_FINDINGS])
+        findings = Findings(tuple(obstacles[:_MAX_FINDINGS]), warnings[:_MAX_FINDINGS], blockers.fixes)
         return StandbyPlan(self._config.name, tuple(steps), findings, has_work, self.fingerprint, images=missing_images)
 
     def _describe_packages(self) -> Iterator[str]:

@@ -8,13 +8,13 @@ import os
 import pwd
 import shlex
 import stat
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from hasys.directories.kernel_support import check_kernel
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.service_protection import FIRST_LOGIN_ID, Account, Findings, Prerequisites
+from hasys.model.service_protection import FIRST_LOGIN_ID, Account, Findings, Fix, Prerequisites
 from hasys.node.protection.packages import PackageDatabase
 
 
@@ -37,21 +37,16 @@ def check_prerequisites(needed: Prerequisites, packages: PackageDatabase, *, has
     """Compare this machine with ``needed``."""
     groups = {entry.gr_name: entry.gr_gid for entry in grp.getgrall()}
     users = {entry.pw_name: entry.pw_uid for entry in pwd.getpwall()}
-    obstacles = [*check_accounts(needed, users, groups)]
+    blockers = check_accounts(needed, users, groups)
     versions = {name: packages.version(name) for name in needed.packages}
     missing = [name for name, version in versions.items() if not version]
     # The service's own packages bring most libraries and files, so listing those too would only be noise.
     missing = missing or [name for name in needed.libraries if not packages.version(name)]
     if missing:
-        obstacles.append(
-            msg(
-                "protect.packages_missing",
-                "packages are missing or not completely installed; run: {command}",
-                command=f"{packages.install_command} {' '.join(missing)}",
-            )
-        )
+        blockers += describe_missing_packages(packages.install_command, missing)
     else:
-        obstacles += _check_files(needed)
+        blockers += Findings(tuple(_check_files(needed)))
+    obstacles = list(blockers.obstacles)
     if not has_unit and not obstacles:
         obstacles.append(
             msg(
@@ -77,17 +72,26 @@ def check_prerequisites(needed: Prerequisites, packages: PackageDatabase, *, has
         for name, version in versions.items()
         if version not in ("", needed.packages[name])
     )
-    return Findings(tuple(obstacles), tuple(warnings))
+    return Findings(tuple(obstacles), tuple(warnings), blockers.fixes)
 
 
-def check_accounts(needed: Prerequisites, users: Mapping[str, int], groups: Mapping[str, int]) -> Iterator[str]:
-    """Yield an obstacle for each user or group whose numeric ID is not the same here. Replicas store only the ID."""
-    yield from _check_ids(needed.source, needed.groups, groups, "group")
-    yield from _check_ids(needed.source, needed.users, users, "user")
+def describe_missing_packages(install_command: str, names: Iterable[str]) -> Findings:
+    command = " ".join((install_command, *names))
+    obstacle = msg(
+        "protect.packages_missing", "packages are missing or not completely installed; run: {command}", command=command
+    )
+    return Findings((obstacle,), fixes=(Fix(f"{command} -y"),))
 
 
-def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, int], kind: str) -> Iterator[str]:
+def check_accounts(needed: Prerequisites, users: Mapping[str, int], groups: Mapping[str, int]) -> Findings:
+    """Return an obstacle for each user or group whose numeric ID is not the same here. Replicas store only the ID."""
+    source = needed.source
+    return _check_ids(source, needed.groups, groups, "group") + _check_ids(source, needed.users, users, "user")
+
+
+def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, int], kind: str) -> Findings:
     option = "--uid" if kind == "user" else "--gid"
+    obstacles, fixes = [], []
     for account in accounts:
         current = existing.get(account.name)
         if current == account.id:
@@ -98,7 +102,7 @@ def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, 
             else msg("protect.group", "group {name}", name=account.name)
         )
         if holder := next((name for name, number in existing.items() if number == account.id), ""):
-            yield msg(
+            obstacle = msg(
                 "protect.id_taken",
                 "{account} needs the ID {id} as on {node}, but {other} has that ID; see 'hasys help protect-a-service'",
                 account=label,
@@ -112,16 +116,14 @@ def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, 
             if kind == "user":
                 command += ("--gid", account.primary_group, "--home-dir", account.home)
                 command += ("--shell", account.shell or "/usr/sbin/nologin", *([] if is_system else ["--create-home"]))
-            yield msg(
-                "protect.account_missing",
-                "{account} is missing; run: {command}",
-                account=label,
-                command=shlex.join([*command, account.name]),
+            fixes.append(fix := Fix(shlex.join([*command, account.name])))
+            obstacle = msg(
+                "protect.account_missing", "{account} is missing; run: {command}", account=label, command=fix.command
             )
         else:
             owner = account.name if kind == "user" else f":{account.name}"
             previous = current if kind == "user" else f":{current}"
-            yield msg(
+            obstacle = msg(
                 "protect.id_differs",
                 "{account} has the ID {current}, but {id} on {node}; stop the service and run: {command}",
                 account=label,
@@ -131,6 +133,8 @@ def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, 
                 command=f"{kind}mod {option} {account.id} {account.name} && "
                 f"chown -Rh --from={previous} {owner} /etc /run /srv /var",
             )
+        obstacles.append(obstacle)
+    return Findings(tuple(obstacles), fixes=tuple(fixes))
 
 
 def _check_files(needed: Prerequisites) -> Iterator[str]:

@@ -15,7 +15,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.preparation import Needs, StandbyPlan
 from hasys.model.scheduled_jobs import JobPlan
-from hasys.model.service_protection import Findings, Prerequisites
+from hasys.model.service_protection import Prerequisites
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.util.offers import LIFETIME_SECONDS
 from hasys.util.waiting import Attempts, timed_out
@@ -79,9 +79,7 @@ async def plan_preparation(cluster: Client, needs: Needs, nodes: Sequence[str]) 
 async def plan_node(cluster: Client, node: str, offer: str, source: str) -> StandbyPlan:
     """Return what a node lacks of an offer. Each finding starts with the node's name."""
     plan = await call_step(cluster, node, steps.plan(offer, source))
-    obstacles = tuple(concat(plan.node, ": ", line) for line in plan.findings.obstacles)
-    warnings = tuple(concat(plan.node, ": ", line) for line in plan.findings.warnings)
-    return replace(plan, findings=Findings(obstacles, warnings))
+    return replace(plan, findings=plan.findings.on_node(plan.node))
 
 
 def describe_plan(plan: StandbyPlan, source: str) -> list[str]:

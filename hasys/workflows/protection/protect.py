@@ -19,7 +19,7 @@ from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.reasons import redundancy_reason
 from hasys.api.schema.replica_progress import describe_replica_progress
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
@@ -142,14 +142,11 @@ async def check_not_protected(cluster: Client, unit: str, group: str = "", datab
 
 async def check_other_nodes(cluster: Client, nodes: Sequence[str], needed: Prerequisites) -> Findings:
     """Return what the nodes lack, each line starting with the node's name."""
-    obstacles: list[str] = []
-    warnings: list[str] = []
+    findings = Findings()
     for node in nodes:
         if node != needed.source:
-            findings = await call_step(cluster, node, service_steps.check(needed))
-            obstacles += (concat(node, ": ", line) for line in findings.obstacles)
-            warnings += (concat(node, ": ", line) for line in findings.warnings)
-    return Findings(tuple(obstacles), tuple(warnings))
+            findings += (await call_step(cluster, node, service_steps.check(needed))).on_node(node)
+    return findings
 
 
 async def plan_protect(

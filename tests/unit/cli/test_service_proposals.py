@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
+from typing import cast
+from unittest.mock import Mock
+
 import pytest
 
 from hasys.cli.commands.approve import describe
-from hasys.cli.commands.module.proposal_report import find_fixes
-from hasys.model.coded_messages import concat
-from hasys.model.service_protection import Account, Findings, Prerequisites
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.commands.protect import flow
+from hasys.model.errors import Refused
+from hasys.model.service_protection import Account, Findings, Fix, Prerequisites
 from hasys.node.protection.packages import Dpkg
 from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
+from hasys.workflows.protection import protect
 
 
 class NoPackages(Dpkg):
@@ -19,14 +26,31 @@ class NoPackages(Dpkg):
         return ""
 
 
+def report_fixes(needed: Prerequisites, *, is_older_node: bool = False) -> list[str]:
+    """Return the commands for n2 in the JSON of a proposal."""
+    findings = check_prerequisites(needed, NoPackages(), has_unit=False) + Findings(("run: anything",))
+    sent = dataclass_json.encode(replace(findings, fixes=()) if is_older_node else findings)
+    received = dataclass_json.decode(Findings, sent).on_node("n2")
+    fixes = cast(dict[str, list[str]], ProposalReport(fixes=list(received.fixes)).to_json()["fixes"])
+    assert list(fixes) == ["n2"]
+    return fixes["n2"]
+
+
+@pytest.mark.parametrize("is_older_node", [False, True])
 @pytest.mark.parametrize(("uid", "start"), [(823, "useradd --system --uid 823"), (58_123, "useradd --uid 58123")])
-def test_fixes_create_the_user_before_the_package_can_choose_another_id(uid: int, start: str) -> None:
+def test_fixes_create_the_user_before_the_package_can_choose_another_id(
+    uid: int, start: str, is_older_node: bool
+) -> None:
     user = Account("nosuchshop", uid, "nogroup", "/var/lib/shop")
     needed = Prerequisites("n1", "shop.service", packages={"shop": "1"}, users=(user,))
-    sent = dataclass_json.encode(check_prerequisites(needed, NoPackages(), has_unit=False))
-    obstacles = [concat("n2", ": ", line) for line in dataclass_json.decode(Findings, sent).obstacles]
-    add_user, install = find_fixes([*obstacles, "n2: run: anything"])["n2"]
+    add_user, install = report_fixes(needed, is_older_node=is_older_node)
     assert (add_user.partition(" --gid ")[0], install) == (start, "apt install shop -y")
+
+
+def test_fixes_are_complete_if_the_obstacles_are_too_many_to_keep_their_codes() -> None:
+    users = tuple(Account(f"nosuchshop{index}", 58_100 + index, "nogroup", "/srv") for index in range(40))
+    commands = report_fixes(Prerequisites("n1", "shop.service", packages={"shop": "1"}, users=users))
+    assert [command.split()[-1] for command in commands] == [*(user.name for user in users), "-y"]
 
 
 def test_approval_shows_the_changed_lines_only_if_the_base_is_enforced() -> None:
@@ -37,3 +61,15 @@ def test_approval_shows_the_changed_lines_only_if_the_base_is_enforced() -> None
 
     assert {"  | -slep", "  | +sleep"} <= set(describe_apply("--prune"))
     assert "  | -slep" not in describe_apply("--base", "other.yaml")
+
+
+def test_refused_proposal_reports_the_fixes_of_each_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def check(_: object, node: str, call: object) -> Findings:
+        return Findings(("in any words",), fixes=(Fix(f"useradd {node}-user"),))
+
+    monkeypatch.setattr(protect, "call_step", check)
+    findings = asyncio.run(protect.check_other_nodes(Mock(), ["n1", "n2", "n3"], Prerequisites("n1", "shop.service")))
+    report = ProposalReport()
+    with pytest.raises(Refused):
+        flow._report_findings(Mock(report=report, force=False), findings)
+    assert report.to_json()["fixes"] == {"n2": ["useradd n2-user"], "n3": ["useradd n3-user"]}

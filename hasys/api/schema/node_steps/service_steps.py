@@ -19,9 +19,9 @@ def _fewer_findings(findings: Findings) -> Iterator[Findings]:
         return (*lines[:count], more) if len(lines) > count else lines
 
     for count in (*shorter_lengths(len(findings.warnings)), 0):
-        yield Findings(findings.obstacles, first(count, findings.warnings))
+        yield Findings(findings.obstacles, first(count, findings.warnings), findings.fixes)
     for count in shorter_lengths(len(findings.obstacles)):
-        yield Findings(first(count, findings.obstacles), first(0, findings.warnings))
+        yield Findings(first(count, findings.obstacles), first(0, findings.warnings), findings.fixes[:count])
 
 
 @step("node service check", JSON_VALUE, abridge=_fewer_findings)

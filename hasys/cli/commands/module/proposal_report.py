@@ -14,9 +14,9 @@ from hasys.api.schema.render import manifest_of
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import translate, warn
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.service_protection import Fix
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -46,6 +46,7 @@ class ProposalReport:
     """The sentences that describe the change of an existing group."""
     warnings: list[str] = field(default_factory=list)
     obstacles: list[str] = field(default_factory=list)
+    fixes: list[Fix] = field(default_factory=list)
 
     def warn(self, text: str) -> None:
         """Print a warning, and add it to the report."""
@@ -74,6 +75,9 @@ class ProposalReport:
             )
 
     def to_json(self) -> dict[str, object]:
+        commands: dict[str, list[str]] = {}
+        for fix in self.fixes:
+            commands.setdefault(fix.node, []).append(fix.command)
         return {
             "fingerprint": self.fingerprint,
             "unit": self.unit,
@@ -90,17 +94,8 @@ class ProposalReport:
             "effects": list(map(translate, self.effects)),
             "warnings": list(map(translate, self.warnings)),
             "obstacles": list(map(translate, self.obstacles)),
-            "fixes": find_fixes(self.obstacles),
+            "fixes": commands,
         }
-
-
-def find_fixes(obstacles: Iterable[str]) -> dict[str, list[str]]:
-    """Return, for each node, the shell commands that remove obstacles of the form ``NODE: TEXT``, in order."""
-    fixes: dict[str, list[str]] = {}
-    for obstacle in obstacles:
-        if command := compat.parse_fix(obstacle):  # It only adds something, so it is safe to run without reading more.
-            fixes.setdefault(obstacle.partition(":")[0], []).append(command)
-    return fixes
 
 
 def expect_option(command: CommandFunction) -> CommandFunction:

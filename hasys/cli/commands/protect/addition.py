@@ -206,6 +206,7 @@ def _check_findings(request: Addition, change: GroupChange, profile: ServiceProf
         request.report.warn(line)
     if obstacles and not request.force:
         request.report.obstacles += obstacles
+        request.report.fixes += known.fixes
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
 

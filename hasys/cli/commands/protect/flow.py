@@ -170,8 +170,7 @@ def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence
     """Print the plans for the other nodes and the warnings about all, and refuse if there is an obstacle."""
     needs = derive_needs(request.group, profile.prerequisites, objects, request.jobs, request.skipped)
     standbys = plan_standbys(needs, profile.prerequisites, request.nodes, request.report)
-    own, others = profile.findings, standbys.findings
-    _report_findings(request, Findings((*own.obstacles, *others.obstacles), (*own.warnings, *others.warnings)))
+    _report_findings(request, profile.findings + standbys.findings)
     return standbys
 
 
@@ -181,6 +180,7 @@ def _report_findings(request: Request, findings: Findings) -> None:
         request.report.warn(line)
     if obstacles and not request.force:
         request.report.obstacles += obstacles
+        request.report.fixes += findings.fixes
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
 

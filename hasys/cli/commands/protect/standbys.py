@@ -61,24 +61,21 @@ def plan_standbys(needs: Needs, needed: Prerequisites, nodes: Sequence[str], rep
         for line in preparation.describe_plan(plan, needs.source):
             print_message(line)
     found = [*(item.findings for item in generated), *(plan.findings for plan in plans)]
-    obstacles = tuple(line for findings in found for line in findings.obstacles)
-    return Standbys(
-        needs, plans, Findings(obstacles, tuple(line for findings in found for line in findings.warnings)), generated
-    )
+    return Standbys(needs, plans, sum(found, Findings()), generated)
 
 
 def _relax(plan: StandbyPlan, needed: Prerequisites) -> StandbyPlan:
     """A node that cannot be prepared is left alone. That is no obstacle if it has what a lone service requires."""
-    obstacles, warnings = plan.findings.obstacles, plan.findings.warnings
-    if plan.has_work or not obstacles:
+    findings = plan.findings
+    if plan.has_work or not findings.obstacles:
         return plan
     if (
         needed.unit
         and len(needed.units) == 1
         and not run_with_client(lambda cluster: check_other_nodes(cluster, [plan.node], needed)).obstacles
     ):
-        obstacles, warnings = (), (*warnings, *obstacles)
+        findings = Findings(warnings=(*findings.warnings, *findings.obstacles))
     note = msg(
         "preparation.impossible", "{node} cannot be prepared, so it gets no users, packages or files", node=plan.node
     )
-    return replace(plan, steps=(), findings=Findings(obstacles, (*warnings, note) if plan.steps else warnings))
+    return replace(plan, steps=(), findings=findings + Findings(warnings=(note,) if plan.steps else ()))

@@ -70,10 +70,16 @@ def test_data_under_the_host_name_is_an_obstacle(tmp_path: Path, name: str, is_o
 
 
 def test_each_kind_of_user_mismatch_has_its_own_fix() -> None:
-    assert not list(check_accounts(NEEDED, {"shop": 110}, {}))
-    assert "useradd --system --uid 110 --gid shop --home-dir /var/lib/shop" in only(check_accounts(NEEDED, {}, {}))
-    assert "usermod --uid 110 shop && chown -Rh --from=111 shop" in only(check_accounts(NEEDED, {"shop": 111}, {}))
-    assert has_message(only(check_accounts(NEEDED, {"shop": 111, "ntp": 110}, {})), "protect.id_taken", other="ntp")
+    assert not check_accounts(NEEDED, {"shop": 110}, {}).obstacles
+    assert "useradd --system --uid 110 --gid shop --home-dir /var/lib/shop" in only(
+        check_accounts(NEEDED, {}, {}).obstacles
+    )
+    assert "usermod --uid 110 shop && chown -Rh --from=111 shop" in only(
+        check_accounts(NEEDED, {"shop": 111}, {}).obstacles
+    )
+    assert has_message(
+        only(check_accounts(NEEDED, {"shop": 111, "ntp": 110}, {}).obstacles), "protect.id_taken", other="ntp"
+    )
 
 
 def test_login_user_is_advised_with_shell_and_home() -> None:
@@ -81,7 +87,7 @@ def test_login_user_is_advised_with_shell_and_home() -> None:
         "n1", "shop.service", users=(Account("deploy", 1001, "deploy", "/home/deploy", "/bin/bash"),)
     )
     command = "useradd --uid 1001 --gid deploy --home-dir /home/deploy --shell /bin/bash --create-home deploy"
-    assert command in only(check_accounts(needed, {}, {}))
+    assert command in only(check_accounts(needed, {}, {}).obstacles)
 
 
 def test_missing_package_hides_what_it_would_bring() -> None:
