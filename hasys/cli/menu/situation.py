@@ -59,16 +59,12 @@ async def _query_cluster(cluster: ClusterClient, config: NodeConfig | None) -> S
 
 
 def _add_cached_groups(status: api.StatusResponse, config: NodeConfig) -> None:
-    """Complete the groups from the agent's cache.
+    """Add the groups that a restarted store has not loaded, from the agent's cache on disk.
 
-    A status without a majority lists no nodes for a group, and lacks the groups that a restarted store has not loaded.
+    The observation lists them too, but only while the guard and the agent respond. Without this, the menu
+    would claim that the cluster has no groups if one of them is dead or hangs.
     """
+    known = {view.name for view in status.groups}
     for group in (obj.group for obj in persistent_object_cache.read_objects(config) if obj.HasField("group")):
-        name = group.metadata.name
-        if not is_instance(name):
-            view = next((g for g in status.groups if g.name == name), None)
-            view = view or status.groups.add(
-                name=name, phase=Phase.BLOCKED.value, stopped=group.status.assignment.stopped
-            )
-            for node in group.spec.nodes:
-                view.nodes.setdefault(node.name, "")
+        if (name := group.metadata.name) not in known and not is_instance(name):
+            status.groups.add(name=name, phase=Phase.BLOCKED.value, stopped=group.status.assignment.stopped)

@@ -5,17 +5,23 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.service_state import needs_recovery
+from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.commands.recover import observation
+from hasys.cli.menu import situation as menu_situation
 from hasys.cli.menu.repairs import Situation, find_repairs
 from hasys.cli.top.cluster_state import ClusterSnapshot, build_rows, format_headline
 from hasys.model.errors import Unavailable
 from hasys.model.message_codes import Code, ReasonKind
 from hasys.node.recovery import plan
 from hasys.node.recovery.diagnosis import diagnose
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
@@ -294,3 +300,30 @@ def test_monitor_is_tried_on_the_survivor(hasys: Run, cluster: FakeCluster) -> N
     cluster.put(monitor)
     assert hasys("doctor", "monitor", "query").exit_code == 0
     assert cluster.tried_monitors == [("n1", "crm", "query", None)]
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+@pytest.mark.parametrize(
+    ("kind", "serving"), [("", {"crm": "n1"}), (ReasonKind.WRITES_BLOCKED, {}), (ReasonKind.WRITES_PAUSED, {})]
+)
+def test_recover_does_not_count_a_group_as_serving_while_its_writes_wait(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, kind: str, serving: dict[str, str], is_member: bool
+) -> None:
+    cluster.view = survivor()
+    cluster.view.groups[0].typed_reason.kind = kind
+    monkeypatch.setattr(observation, "_list_stores", lambda _: [])
+    monkeypatch.setattr(persistent_object_cache, "read_objects", lambda _: [])
+    situation = asyncio.run(observation._query_cluster(plan.Situation(), Path(), Mock() if is_member else None))
+    assert situation.serving == serving
+
+
+def test_menu_knows_the_groups_while_neither_the_store_nor_the_agent_lists_them(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    cluster.view = survivor()
+    cached = [pb.Object(group={"metadata": {"name": name}}) for name in ("crm", "wiki")]
+    monkeypatch.setattr(persistent_object_cache, "read_objects", lambda _: cached)
+    config = Mock(guard_socket=tmp_path / "guard.sock")
+    status = run_with_client(lambda client: menu_situation._query_cluster(client, config)).status
+    assert status is not None
+    assert [(group.name, group.phase) for group in status.groups] == [("crm", "Running"), ("wiki", "Blocked")]

@@ -21,12 +21,12 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.conversion.placement_input import group_of
 from hasys.conversion.records import replica_metadata_of
 from hasys.directories.storage.local_replica import read_lag
-from hasys.guard.client import connect
 from hasys.model import compat
 from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, Unknown, Unreached
 from hasys.model.farm_names import is_instance
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.node.installation.systemd_unit_installer import is_service_installed
 from hasys.node.recovery import addresses, database_override, site_takeover, survivor
@@ -141,15 +141,14 @@ async def _query_cluster(situation: Situation, context_path: Path, config: NodeC
             raise failure
     serving = {group.name: group.held_by for view in (status, *statuses) for group in view.groups if group.held_by}
     if config is None:
-        return replace(situation, status=status, serving=serving)
+        return replace(situation, status=status, serving=_without_waiting_writes(serving, status))
     groups = _by_name(persistent_object_cache.read_objects(config))
     for name in sorted(groups.keys() - {group.name for group in status.groups}):  # A restarted store may know none.
         status.groups.add(name=name, phase=Phase.BLOCKED.value, stopped=groups[name].status.assignment.stopped)
     await add_local_observation(status)
     for view in status.groups:
         view.stopped |= view.phase == Phase.STOPPED  # The store does not know of a stop without a majority.
-    for name in await _find_groups_with_blocked_writes(config):
-        serving.pop(name, None)
+    serving = _without_waiting_writes(serving, status)
     absent = [member.name for member in _list_stores(config) if member.name not in (*views, config.name)]
     return replace(situation, status=status, groups=groups, serving=serving, absent=absent)
 
@@ -215,13 +214,11 @@ async def _find_held_instances(cluster: Client, status: api.StatusResponse) -> d
     }
 
 
-async def _find_groups_with_blocked_writes(config: NodeConfig) -> Sequence[str]:
-    """Return the groups that run here, but whose writes wait until the peer is known not to take over."""
-    try:
-        async with connect(config.guard_socket) as guard:
-            return list(((await guard.status()).get("gateway") or {}).get("awaiting_exclusion", ()))
-    except HasysError:
-        return ()
+def _without_waiting_writes(serving: Mapping[str, str], status: api.StatusResponse) -> dict[str, str]:
+    """Leave out the groups that run, but whose writes wait until the peer is known not to take over."""
+    kinds = (ReasonKind.WRITES_BLOCKED, ReasonKind.WRITES_PAUSED)
+    waiting = {group.name for group in status.groups if group.typed_reason.kind in kinds}
+    return {group: node for group, node in serving.items() if group not in waiting}
 
 
 def _by_name(objects: Iterable[pb.Object]) -> dict[str, pb.Group]:
