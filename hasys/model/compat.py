@@ -27,6 +27,7 @@ NOT_REACHED = "not reached at"
 NOT_A_MEMBER = "is no member of this cluster"
 ADMINISTRATOR_ONLY = "an administrator writes it"
 NO_MAJORITY = "no majority: "
+OUTAGE_WITHOUT_MAJORITY = "the cluster has no majority"
 
 _VERDICT = re.compile(rf"{REPLICA_ON} (\S+) ({REPLICA_SAME}|{REPLICA_DIFFERENT})")
 _UNKNOWN_KIND = re.compile(r"kind '(\w+)' is unknown")
@@ -137,6 +138,14 @@ def strip_quorum_loss_prefix(text: str) -> str:
     return text.removeprefix(NO_MAJORITY)
 
 
+def is_outage_without_majority(cause: str) -> bool:
+    """Return whether the cause of an outage in the web manager's database is the lack of a majority.
+
+    No column duplicates this phrase, because a manager refuses a database with a newer schema, also after a failover.
+    """
+    return cause.endswith(OUTAGE_WITHOUT_MAJORITY)
+
+
 def _find_message(text: str, *codes: str) -> CodedText | None:
     return next((message for message in iter_coded_messages(text) if message.code in codes), None)
 
@@ -191,10 +200,7 @@ def parse_path_missing_flag(message: str) -> bool:
 
 
 def parse_fix(obstacle: str) -> str:
-    """Return the command with which a node's obstacle says to add an account or packages, or "".
-
-    No version sends this command in a field of its own.
-    """
+    """Return the command that adds an account or packages, from an obstacle in a reply without ``fixes``, or ""."""
     if message := _find_message(obstacle, "protect.packages_missing"):
         return f"{message.arguments['command']} -y"
     message = _find_message(obstacle, "protect.account_missing")

@@ -26,7 +26,7 @@ from hasys.lease.wire import DISK_FAILURE_PREFIX, GuardHealth
 from hasys.manager.history.availability_calculation import _is_user_action
 from hasys.manager.notifications.outbox import SILENCED
 from hasys.manager.notifications.recommended_actions import fill_placeholders
-from hasys.manager.outages.tracker import NOT_OBSERVED
+from hasys.manager.outages.tracker import NO_MAJORITY, NOT_OBSERVED
 from hasys.model import compat, drbd_volume_config, message_codes
 from hasys.model.crontab import Crontab
 from hasys.model.in_sync_set import NO_TIMELINE, RESYNCING
@@ -70,6 +70,8 @@ from hasys.workflows.rolling import runner as rolling_runner
         (RESYNCING, "it is brought up to date"),
         (SILENCED, "silenced"),
         (compat.NO_MAJORITY, "no majority: "),
+        (compat.OUTAGE_WITHOUT_MAJORITY, "the cluster has no majority"),
+        (NO_MAJORITY, "the cluster has no majority"),
         (control_data.PLACEHOLDER_REASON, "not used here"),
         (drbd_volume_config._PLAN_PREFIX, "# plan: "),
         (drbd_volume_config.SPLIT_BRAIN, "split brain"),

@@ -22,6 +22,7 @@ from enum import StrEnum
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import SAFE
+from hasys.model import compat
 from hasys.model.coded_messages import NODE_TEXT, msg
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
@@ -111,7 +112,7 @@ class TrackedGroup:
 
 def is_missing_majority(cause: str) -> bool:
     """Return whether a period's cause is the lack of a majority, with or without the node whose loss led to it."""
-    return cause.endswith(NO_MAJORITY)
+    return compat.is_outage_without_majority(cause)
 
 
 def is_serving(view: api.GroupView) -> bool:
