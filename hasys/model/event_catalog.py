@@ -1052,6 +1052,9 @@ _REASONS = (
 CATALOG: dict[str, EventReason] = {row.name: row for row in _REASONS}
 """All event reasons, by name."""
 
+_NODE_PROBLEM_RESOLVED = "node_alert.resolved", "the problem that {node} reported as {cause} is resolved"
+"""The code and the template for a problem of the node itself, whose name would otherwise appear twice."""
+
 MAX_MESSAGE_CHARS = 1024
 """The maximum length of an event message. It is bounded because events are replicated."""
 
@@ -1071,6 +1074,8 @@ def format_message(name: str, /, **values: object) -> str:
     """
     if name == "ProblemResolved":  # Its cause is the reason of an earlier event.
         values["cause"] = standard_term(str(values["cause"]))
+        if values["resource"] == values["node"]:
+            return msg(*_NODE_PROBLEM_RESOLVED, **values)[:MAX_MESSAGE_CHARS]
     return msg(f"event.{name}", get_reason(name).template, **values)[:MAX_MESSAGE_CHARS]
 
 
@@ -1082,6 +1087,7 @@ def format_advice(name: str) -> str:
 
 def coded_templates() -> Iterator[tuple[str, str]]:
     """Yield the code and template of each message that :func:`format_message` or :func:`format_advice` returns."""
+    yield _NODE_PROBLEM_RESOLVED
     for reason in _REASONS:
         yield f"event.{reason.name}", reason.template
         if reason.advice:

@@ -126,7 +126,12 @@ def describe_cluster_contact(cluster: WatchedCluster) -> str:
         return msg("alert.cluster_has_majority", "cluster {cluster} has a majority", cluster=cluster.name)
     if cluster.outages.has_survivor:
         if silent := _find_silent_members(cluster):
-            return msg("alert.node_down", "{node} is down", node=_format_names(silent))
+            return msg(
+                "alert.node_down",
+                "{node} {en_is} down",
+                node=_format_names(silent),
+                en_is="is" if len(silent) == 1 else "are",
+            )
         return msg("alert.pair_split", "the nodes of cluster {cluster} cannot reach each other", cluster=cluster.name)
     if cluster.outages.reachability is Reachability.NO_MAJORITY:
         return msg("alert.cluster_no_majority", "cluster {cluster} has no majority", cluster=cluster.name)

@@ -54,6 +54,7 @@ async def test_one_warning_lasts_across_a_restart_until_there_is_enough_space(cl
     cluster.restart_witness()
     assert await cluster.reasons_after(8, 60, 70) == ["DiskSpaceLow", "ProblemResolved"]
     assert cluster.reported == [9, 11, 8, 60]
+    assert cluster.events[-1].message == "the problem that w reported as DiskSpaceLow is resolved"
 
 
 async def test_warning_waits_for_a_leader_that_understands_it(cluster):

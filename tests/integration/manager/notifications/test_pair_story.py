@@ -17,10 +17,11 @@ from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, MATCH_ALL, TimeSpan
 from hasys.manager.history.group_history import GroupHistory
 from hasys.manager.history.protobuf_conversion import move_to_proto
+from hasys.manager.notifications.alert_conditions import describe_cluster_contact
 from hasys.manager.notifications.outbox import OutboxEntry, SendDecision
 from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.outages.no_quorum_polling import UncommittedEventPoller, merge_responses
-from hasys.manager.outages.tracker import OutageTracker
+from hasys.manager.outages.tracker import OutageTracker, is_missing_majority
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unknown
@@ -181,12 +182,24 @@ async def test_group_that_is_not_taken_over_is_critical(pair: Pair) -> None:
     assert pair.take_subjects() == ["[Critical] n2 is down since 12:00. web is down. - factory"]
 
 
+@pytest.mark.parametrize(("others", "expected"), [((), "n2 is down"), (("w",), "n2, w are down")])
+async def test_contact_names_the_members_that_are_down(pair: Pair, others: tuple[str, ...], expected: str) -> None:
+    await pair.begin()
+    pair.show_survivor("Blocked")
+    pair.clusters[0].status.nodes.extend(api.NodeView(name=name, state="Lost") for name in others)
+    await pair.advance(10)
+    contact = describe_cluster_contact(pair.clusters[0])
+    assert contact == expected
+    assert not re.search("[a-z]{2}", translate_text(contact, "ko"))
+
+
 async def test_interruption_without_a_takeover_names_the_failed_server(pair: Pair) -> None:
     await pair.begin()
     pair.show_survivor("Blocked")
     await pair.advance(20)
     ((_, cause),) = await pair.list_interruptions()
     assert cause == "n2 is down, and the cluster has no majority"
+    assert is_missing_majority(cause)
     assert [move.cause for move in await pair.list_moves()] == [cause]
     assert not re.search("[a-z]{2}", translate_text(str.__str__(cause), "ko"))  # It is stored without its codes.
 
