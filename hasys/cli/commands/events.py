@@ -27,6 +27,7 @@ from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
 from hasys.cli.observed_events import follow_without_leader, in_recorded_order, in_time_order
+from hasys.cli.output.audited_steps import describe_operation
 from hasys.cli.output.cluster_status_tables import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
 from hasys.cli.output.failover_timelines import (
     TIMELINE_COLUMNS,
@@ -345,7 +346,7 @@ async def _show_history(
         if str(svg) == "-":
             return
     timelines = {timeline.key: timeline for timeline in recent}
-    rows = [(_start_time(operation), _operation_json(operation)) for operation in operations]
+    rows = [(_start_time(item), _operation_json(item, in_words=output != "json")) for item in operations]
     rows += [(event.time, _history_event_json(event, timelines)) for event in changes]
     rows = sorted(rows, key=lambda row: str(row[1]["time"]))[-limit:]
     if output == "json":
@@ -363,7 +364,7 @@ def _start_time(operation: pb.Operation) -> Timestamp:
     return operation.status.started if operation.status.HasField("started") else operation.metadata.created
 
 
-def _operation_json(operation: pb.Operation) -> dict[str, Any]:
+def _operation_json(operation: pb.Operation, *, in_words: bool) -> dict[str, Any]:
     spec, status = operation.spec, operation.status
     return {
         "time": format_time(_start_time(operation)),
@@ -375,7 +376,7 @@ def _operation_json(operation: pb.Operation) -> dict[str, Any]:
         "duration": format_elapsed(status.duration),
         "actor": spec.actor,
         "reason": spec.reason,
-        "message": get_prose(status, "message"),
+        "message": describe_operation(operation) if in_words else get_prose(status, "message"),
         "operation": operation.metadata.name,
     }
 

@@ -3,15 +3,33 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from datetime import datetime, timedelta
+from typing import Any
 
 import pytest
 
+from hasys.api.schema.internal_commands import AUDITED_STEPS
+from hasys.api.schema.node_steps import (
+    backup_steps,
+    job_steps,
+    kit_steps,
+    postgresql_steps,
+    restore_steps,
+    schedule_steps,
+    settings_steps,
+    volume_steps,
+)
+from hasys.api.schema.node_steps.base import StepCall
+from hasys.cli.output.audited_steps import DESCRIPTIONS, describe_operation
 from hasys.cli.time_arguments import parse_time_argument
+from hasys.model.data_restore import Marker, Source
+from hasys.model.postgresql_restore import RecoveryTarget
+from hasys.util.i18n import korean_catalog
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
-from tests.support.messages import has_message
+from tests.support.messages import english, has_message
 
 NOW = datetime.fromisoformat("2026-12-24T14:00:00+09:00")
 
@@ -121,3 +139,74 @@ def test_history_lists_what_a_person_has_run_but_no_internal_command(
     cluster_with_events.put(pb.Operation(metadata={"name": "run-1"}, spec=spec))
     assert ("kim" in hasys("events", "--history").output) == is_listed
     assert "run-1" in hasys("events", "--history", "-o", "json").output
+
+
+def put_step(cluster: FakeCluster, command: Sequence[str], **status: Any) -> None:
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node="n1", command=command, internal=True, actor="kim")
+    spec.timeout.seconds = 60
+    status.setdefault("message", f"{' '.join(command)} on n1: done")
+    cluster.put(pb.Operation(metadata={"name": "run-1"}, spec=spec, status=pb.OperationStatus(**status)))
+
+
+AUDITED_CALLS = [
+    postgresql_steps.change_settings("db", "main", {"work_mem": "1GB"}, node_only=False),
+    postgresql_steps.repair_settings("db", "main", {"work_mem": None}, node_only=True),
+    postgresql_steps.reload("db", "main"),
+    postgresql_steps.restart("db", "main", wait_for_limits=True),
+    postgresql_steps.backup_run("db", "main", "full"),
+    postgresql_steps.restore_commit("db", "main", RecoveryTarget()),
+    restore_steps.arm("web", Marker("m1", "n1", Source())),
+    restore_steps.restore_files("web", "b1", ("/srv/a",), ""),
+    backup_steps.back_up("web"),
+    backup_steps.check_repository("web"),
+    job_steps.start(job_steps.NO_JOB, ["apt", "upgrade"]),
+    job_steps.cancel(job_steps.NO_JOB),
+    kit_steps.repair("web", "b1", [], dry_run=True),
+    schedule_steps.repeat("web", "nightly", dry_run=False),
+    settings_steps.change(["lastResort=none"]),
+    volume_steps.discard("r0"),
+    volume_steps.renew("r0", "/dev/drbd0"),
+    volume_steps.grow("r0", "/dev/drbd0"),
+    volume_steps.unmake("data", "n1", erase=False),
+]
+
+
+def test_every_audited_step_is_described() -> None:
+    assert {call.step for call in AUDITED_CALLS} == DESCRIPTIONS.keys()
+    assert set(AUDITED_STEPS) <= {" ".join(step.prefix[1:]) for step in DESCRIPTIONS}
+
+
+@pytest.mark.parametrize("call", AUDITED_CALLS, ids=lambda call: call.step.declaration.__name__)
+def test_audited_step_is_described_without_its_command(call: StepCall[Any]) -> None:
+    message = describe_operation(pb.Operation(spec={"command": call.command}))
+    assert message
+    assert "hasys" not in message
+    assert korean_catalog().translate(message) != message
+
+
+@pytest.mark.parametrize(
+    ("status", "cause"),
+    [
+        ({"state": "Succeeded", "run": {"outcome": "done"}}, ""),
+        ({"state": "Failed", "run": {"outcome": "invalid value"}}, ": invalid value"),
+        ({"state": "Failed", "duration": {"seconds": 90}}, ": no result was reported"),
+        ({"state": "Failed", "message": "n1 is not available"}, ": n1 is not available"),
+    ],
+)
+def test_history_quotes_the_command_of_a_step_only_in_json(
+    hasys: Run, cluster_with_events: FakeCluster, status: dict[str, Any], cause: str
+) -> None:
+    put_step(cluster_with_events, AUDITED_CALLS[0].command, **status)
+    (row,) = (line for line in hasys("events", "--history").stdout.splitlines() if "kim" in line)
+    assert row.endswith(english("step.database_settings", name="db/main", words="work_mem=1GB") + cause)
+    assert "agent-request" not in row
+    (entry,) = (row for row in json.loads(hasys("events", "--history", "-o", "json").stdout) if row["operation"])
+    assert entry["message"] == status.get("message", f"{' '.join(AUDITED_CALLS[0].command)} on n1: done")
+
+
+def test_history_hides_a_step_with_the_arguments_of_another_version(
+    hasys: Run, cluster_with_events: FakeCluster
+) -> None:
+    put_step(cluster_with_events, [*postgresql_steps.reload("db", "main").command, "--later"])
+    output = hasys("events", "--history").stdout
+    assert (has_message(output, "step.unknown"), "agent-request" in output) == (True, False)
