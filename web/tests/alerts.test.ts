@@ -168,7 +168,10 @@ const lostSince = timestampFromMs(NOW - 60_000)
 const peerDown = `n2 is down since ${i18n.time(lostSince)}`
 const pair = {
   view: { quorum: false, observed: true, policy: 'gateway' },
-  nodes: [{ name: 'n2', state: 'Lost', lostSince }],
+  nodes: [
+    { name: 'n1', state: 'Ready' },
+    { name: 'n2', state: 'Lost', lostSince },
+  ],
 }
 const serving = { heldBy: 'n1', redundant: false, alone: 'no response', nodes: { n1: 'Active', n2: 'Lost' } }
 const failover = { node: 'n1', took: { seconds: 7n } }
@@ -232,6 +235,16 @@ test('a pair is critical only if a group is down or unknown', () => {
   const paused = { ...serving, phase: 'Degraded', typedReason: { kind: 'WritesPaused' } }
   expect(getLevels(paused)).toEqual(['alone warning'])
   expect(textsOf([group('crm', notHeld('NotHeld'))], pair).at(-1)).toContain('recover on a surviving node')
+})
+
+test('no banner advises a recovery while a server boots', () => {
+  const getAdvice = (cluster: object) =>
+    textsOf([group('crm', notHeld('NotHeld'))], { ...pair, ...cluster }).at(-1)
+  const wait = t('alert.waitNext')
+  expect(wait).toContain('by itself')
+  expect(getAdvice({ view: { policy: 'gateway' } })).toBe(wait)
+  expect(getAdvice({ nodes: [{ ...pair.nodes[0], agentDown: true }, pair.nodes[1]] })).toBe(wait)
+  expect(getAdvice({ nodes: [pair.nodes[0], { name: 'n2', state: 'NotReady' }] })).toBe(wait)
 })
 
 test('a lost quorum stays critical with three voters, and with members that observe nothing', () => {

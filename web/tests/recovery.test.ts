@@ -1,5 +1,6 @@
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
+import { GroupNewsSchema } from '../src/generated/hasys/manager/v1/manager_pb'
 import {
   ClusterViewSchema,
   GroupViewSchema,
@@ -13,6 +14,7 @@ import {
   getRebuildNodes,
   getRecordedReplicaState,
   getSiteAction,
+  getUnreadyNodes,
   mayBeStandAlone,
   needsPowerOffStatement,
   needsRecovery,
@@ -29,6 +31,27 @@ function makeCluster(view: MessageInitShape<typeof ClusterViewSchema>, ...lost: 
     create(NodeViewSchema, { ...node, state: lost.includes(node.name) ? 'Lost' : 'Ready' }),
   )
   return { view: create(ClusterViewSchema, view), nodes: new Map(nodes.map((node) => [node.name, node])) }
+}
+
+type GroupInit = MessageInitShape<typeof GroupViewSchema>
+type NodeInit = MessageInitShape<typeof NodeViewSchema>
+
+/** Return a pair without a leader as n2 sees it. By default, n2 is ready and n1 is lost. */
+function makePair(
+  changes: { view?: MessageInitShape<typeof ClusterViewSchema>; n1?: NodeInit; n2?: NodeInit } = {},
+  ...groups: GroupInit[]
+) {
+  const view = create(ClusterViewSchema, { policy: 'gateway', observed: true, member: 'n2' })
+  const n1 = create(NodeViewSchema, { name: 'n1', state: 'Lost' })
+  const n2 = create(NodeViewSchema, { name: 'n2', state: 'Ready' })
+  return {
+    view: Object.assign(view, changes.view),
+    nodes: new Map([
+      ['n1', Object.assign(n1, changes.n1)],
+      ['n2', Object.assign(n2, changes.n2)],
+    ]),
+    groups: new Map(groups.map((view) => [view.name ?? '', create(GroupNewsSchema, { view })])),
+  }
 }
 
 const web = create(GroupViewSchema, { name: 'web' })
@@ -56,8 +79,63 @@ test.each([
   ['WritesBlocked', { phase: 'Degraded', heldBy: 'n2' }, true, []],
 ])('the reason "%s" of %o decides which recovery is offered', (kind, state, isNeeded, nodes) => {
   const view = create(GroupViewSchema, { ...state, typedReason: { kind } })
-  expect(needsRecovery(view)).toBe(isNeeded)
+  expect(needsRecovery(makePair(), view)).toBe(isNeeded)
   expect(getOverrideNodes(makeCluster({ policy: 'gateway' }, 'n1'), view)).toEqual(nodes)
+})
+
+const notHeld = create(GroupViewSchema, { name: 'web', phase: 'Blocked', typedReason: { kind: 'NotHeld' } })
+
+test.each([
+  ['its guard does not respond yet', { view: { observed: false, member: '' } }],
+  ['its agent is not running yet', { n2: { agentDown: true } }],
+])('a booting server is offered no recovery while %s', (_, changes) => {
+  expect(getUnreadyNodes(makePair(changes))).toEqual(['n2'])
+  expect(needsRecovery(makePair(changes), notHeld)).toBe(false)
+})
+
+test.each([
+  ['both servers respond', { n1: { state: 'NotReady' } }],
+  ['the peer refuses the certificate', { n1: { messageCode: 'CertificateRefused' } }],
+  ['the own link is down', { n2: { messageCode: 'CutOff', networkFaults: { eth0: 'LINK' } } }],
+  ['this side is about to rejoin the other', { view: { rival: 'n1' } }],
+  ['no server of the group responds', { n2: { role: 'Witness' } }],
+])('no recovery is offered if %s', (_, changes) => {
+  expect(needsRecovery(makePair(changes), notHeld)).toBe(false)
+})
+
+test.each([
+  ['is ready', {}],
+  ['runs 0.4.0', { view: { observed: false } }],
+  ['has lost only its router', { n2: { messageCode: 'CutOff', networkFaults: { eth0: 'GATEWAY' } } }],
+])('a survivor that %s is offered a recovery', (_, changes) => {
+  expect(getUnreadyNodes(makePair(changes))).toEqual([])
+  expect(needsRecovery(makePair(changes), notHeld)).toBe(true)
+})
+
+test('the recovery of a group waits for the start of another, unless that is far away', () => {
+  const startingIn = (seconds: bigint) =>
+    makePair({}, { name: 'crm', typedReason: { kind: 'StartPending' }, startsIn: { seconds } })
+  expect(needsRecovery(startingIn(59n), notHeld)).toBe(false)
+  expect(needsRecovery(startingIn(60n), notHeld)).toBe(true)
+})
+
+test('a failed group needs a recovery unless its node retries it', () => {
+  const failed = create(GroupViewSchema, { phase: 'Failed' })
+  expect(needsRecovery(makePair(), failed)).toBe(false)
+  expect(needsRecovery(makePair(), { ...failed, paused: true })).toBe(true)
+  expect(needsRecovery(makePair({ view: { quorum: true } }), failed)).toBe(true)
+})
+
+test.each([
+  ['LostNodeUnconfirmed', true],
+  ['', true],
+  ['LastNodeModeEnding', false],
+  ['NotReleased', false],
+  ['HolderDiskFailed', false],
+  ['AwaitsAgent', false],
+])('with a leader, the reason "%s" decides whether a recovery is offered', (kind, isNeeded) => {
+  const view = create(GroupViewSchema, { phase: 'Blocked', typedReason: { kind } })
+  expect(needsRecovery(makePair({ view: { quorum: true } }), view)).toBe(isNeeded)
 })
 
 test('a replica counts as in sync only if every record names its node', () => {

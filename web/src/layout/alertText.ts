@@ -11,7 +11,7 @@ import {
 } from '../state/alerts'
 import { getBackupProblems } from '../state/backups'
 import { type GroupRow, isFailingOver, isResyncing } from '../state/health'
-import { needsRecovery } from '../state/recovery'
+import { getUnreadyNodes, needsRecovery } from '../state/recovery'
 
 type I18n = Pick<ReturnType<typeof useI18n>, 't' | 'time' | 'ago' | 'duration' | 'translateLabel'>
 
@@ -151,10 +151,12 @@ export function describeNextStep(alert: Alert, i18n: I18n): string {
   const lost = getAffectedNodes(alert)
   const names = listNames(lost, i18n)
   const hasLeader = cluster.view?.quorum
+  if ((kind === 'down' || kind === 'quorum') && getUnreadyNodes(cluster).length) return t('alert.waitNext')
+  if (kind === 'down' && !hasLeader && rows.some(({ view }) => needsRecovery(cluster, view)))
+    return t('alert.quorumNext')
   if (kind === 'down' && rows.some(({ view }) => view.phase === 'Failed'))
     return t(hasLeader ? 'alert.downNextRetry' : 'alert.downNextFix')
-  if ((kind === 'down' || kind === 'degraded') && !hasLeader && rows.some(({ view }) => needsRecovery(view)))
-    return t('alert.quorumNext')
+  if (kind === 'down' && !hasLeader) return names ? t('alert.powerOn', { names }) : t('alert.waitNext')
   if ((kind === 'down' || kind === 'alone') && names) {
     const hasSurvivor = rows.some(({ view }) =>
       Object.keys({ ...view.nodes, ...view.hindered }).some((node) => !lost.includes(node)),

@@ -116,7 +116,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         }
       />
       <QuorumAlert cluster={cluster} />
-      {!unreachable && needsRecovery(view) && !isInHandover(view) && (
+      {!unreachable && needsRecovery(cluster, view) && !isInHandover(view) && (
         <RecoverButton cluster={cluster} group={view.name} />
       )}
       <UnfinishedCommands cluster={cluster} group={view.name} />

@@ -21,6 +21,7 @@ import { useSnapshot } from '../state/liveStore'
 import {
   getOverrideNodes,
   getSiteAction,
+  getUnreadyNodes,
   hasCompetingSurvivor,
   hasPendingStart,
   isResponding,
@@ -60,11 +61,15 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
   const needsTakeover = getSites(cluster).some(({ name }) => getSiteAction(cluster, name) === 'takeover')
   const sites = <SitesPanel cluster={cluster} />
   const isSiteFirst = needsTakeover || cluster.view?.rival
-  const isNeeded = [...cluster.groups.values()].some(({ view }) => view && needsRecovery(view))
+  const isNeeded = [...cluster.groups.values()].some(({ view }) => view && needsRecovery(cluster, view))
   const isOptional = isPairWithoutLeader(cluster) && !isNeeded
-  if (hasPendingStart(cluster) && !isNeeded)
+  // While both nodes of a pair respond, neither may continue alone.
+  const isOffered = isOptional ? missing.length > 0 : isNeeded || !hasQuorum
+  const unready = getUnreadyNodes(cluster).join(', ')
+  if (unready || (hasPendingStart(cluster) && !isNeeded))
     return (
       <>
+        {unready && <Alert color="orange">{t('recovery.unready', { names: unready })}</Alert>}
         <GroupsPanel cluster={cluster} hasQuorum={hasQuorum} />
         <MembersPanel cluster={cluster} />
       </>
@@ -95,7 +100,7 @@ function RecoverySteps({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bo
           {t('recovery.safest')}
         </Alert>
       )}
-      {(!hasQuorum || isNeeded) && <RecoverButton cluster={cluster} optional={isOptional} />}
+      {isOffered && <RecoverButton cluster={cluster} optional={isOptional} />}
       {isSiteFirst && sites}
       <GroupsPanel cluster={cluster} hasQuorum={hasQuorum} />
       <MembersPanel cluster={cluster} />
@@ -170,7 +175,12 @@ function GroupsPanel({ cluster, hasQuorum }: { cluster: Cluster; hasQuorum: bool
             cluster={cluster}
             view={view}
             stored={groups?.find((group) => group.metadata?.name === view.name)}
-            allowed={!hasQuorum && stored.isFetched && mayRequestRecovery(cluster)}
+            allowed={
+              !hasQuorum &&
+              stored.isFetched &&
+              mayRequestRecovery(cluster) &&
+              !getUnreadyNodes(cluster).length
+            }
           />
         ))}
       </ul>

@@ -2,12 +2,18 @@
 import { durationMs } from '@bufbuild/protobuf/wkt'
 import type { GroupView, NodeView, ResourceView } from '../generated/hasys/v1/api_pb'
 import type { Group } from '../generated/hasys/v1/objects_pb'
+import { isWithOtherManager } from './adoption'
+import { isAutoFailoverOff } from './health'
 import type { Cluster } from './snapshot'
 
 type Members = Pick<Cluster, 'nodes' | 'view'>
 
 /** The time without contact after which `hasys site recover` needs no statement that the other sites are off. */
 const TAKEOVER_WAIT_MS = 600_000
+/** An operator should wait for a pending start that is nearer than this. */
+const IMMINENT_START_MS = 60_000
+/** The reasons that end by themselves, or need a repair that their text names. */
+const NOT_RECOVERABLE = ['LastNodeModeEnding', 'NotReleased', 'HolderDiskFailed', 'AwaitsAgent', 'PeerAlive']
 
 export const isResponding = (node: NodeView) => node.state !== 'Lost'
 
@@ -37,11 +43,55 @@ export function needsNoOperator({ typedReason }: GroupView): boolean {
   return typedReason?.kind === 'StartPending' || typedReason?.kind === 'PeerAlive'
 }
 
-/** Return whether a group waits for an operator. The phase decides if the cause has no kind, as on 0.4.0. */
-export function needsRecovery(view: GroupView): boolean {
-  if (view.stopped || needsNoOperator(view)) return false
-  if (view.typedReason?.kind === 'WritesBlocked') return true
-  return !view.heldBy && ['Blocked', 'Failed', 'Stopped'].includes(view.phase)
+/** Return whether a group that should serve does not, and no start or move is under way. */
+function isDown(view: GroupView): boolean {
+  const isStuck = !view.heldBy && ['Blocked', 'Failed'].includes(view.phase)
+  return (isStuck || view.typedReason?.kind === 'WritesBlocked') && !view.stopped && !isWithOtherManager(view)
+}
+
+/**
+ * Return the responding nodes of a pair without a leader if none of them can start a group yet. At a boot, the store
+ * responds before the guard and the agent, and only they know whether a group will start by itself.
+ */
+export function getUnreadyNodes(cluster: Members): string[] {
+  const { view, nodes } = cluster
+  if (!view || view.quorum || !(view.policy || view.absentVoter)) return []
+  const names = getRespondingNodes(cluster)
+  const isUnready = (name: string) => (view.observed ? nodes.get(name)?.agentDown : !view.member)
+  return names.every(isUnready) ? names : []
+}
+
+/** Return whether a member that seems to be lost may well be serving, because the fault is on this side. */
+function isExcluded({ messageCode, networkFaults }: NodeView): boolean {
+  const faults = Object.values(networkFaults)
+  const hasNoLink = faults.length > 0 && faults.every((fault) => fault === 'LINK')
+  return messageCode === 'CertificateRefused' || (messageCode === 'CutOff' && hasNoLink)
+}
+
+function isStartImminent({ typedReason, startsIn }: GroupView): boolean {
+  return typedReason?.kind === 'StartPending' && (!startsIn || durationMs(startsIn) < IMMINENT_START_MS)
+}
+
+/**
+ * Return whether a group stays down without `hasys recover`, and that command has a step for it. `hasys status`
+ * follows the same rules, in hasys/api/schema/service_state.py.
+ */
+export function needsRecovery(cluster: Members & Pick<Cluster, 'groups'>, view: GroupView): boolean {
+  if (!isDown(view) || NOT_RECOVERABLE.includes(view.typedReason?.kind ?? '')) return false
+  const { quorum = false, rival } = cluster.view ?? {}
+  if (rival) return quorum // Without a majority, this side is about to rejoin the other.
+  const members = [...cluster.nodes.values()]
+  // Without a leader, only a group that is held names its nodes. Any server may belong to the others.
+  const own = Object.keys(view.nodes)
+  const servers = members.filter(
+    ({ name, role }) => role !== 'Witness' && (!own.length || own.includes(name)),
+  )
+  if (servers.length && !servers.some(isResponding)) return false
+  if (quorum) return true
+  if (getUnreadyNodes(cluster).length) return false
+  if (view.phase === 'Failed') return isAutoFailoverOff(view) // Otherwise the node retries it by itself.
+  const isAnyStarting = [...cluster.groups.values()].some(({ view }) => view && isStartImminent(view))
+  return !members.every(isResponding) && !members.some(isExcluded) && !isAnyStarting
 }
 
 /** Return whether a node will start some group by itself in a few seconds. */
