@@ -7536,6 +7536,7 @@ class Event(_message.Message):
     CLOCK_FIELD_NUMBER: _builtins.int
     BEFORE_FIELD_NUMBER: _builtins.int
     ID_FIELD_NUMBER: _builtins.int
+    REQUESTED_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     type: _builtins.str
@@ -7554,6 +7555,8 @@ class Event(_message.Message):
     """For a changed or deleted object: its previous manifest as JSON. Empty if that was too large."""
     id: _builtins.str
     """Identifies an event that a node has observed, before and after it is committed. Empty for other events."""
+    requested: _builtins.bool
+    """For GroupInterrupted: a user has asked for the restart that causes it."""
     internal: _builtins.bool
     """The event ends an internal operation. `hasys events` lists it only on request."""
     codes: _builtins.str
@@ -7592,12 +7595,13 @@ class Event(_message.Message):
         clock: _builtins.str = ...,
         before: _builtins.str = ...,
         id: _builtins.str = ...,
+        requested: _builtins.bool = ...,
         internal: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "duration", b"duration", "metadata", b"metadata", "regarding", b"regarding", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "age", b"age", "before", b"before", "cause", b"cause", "clock", b"clock", "codes", b"codes", "duration", b"duration", "epoch", b"epoch", "id", b"id", "internal", b"internal", "message", b"message", "metadata", b"metadata", "node", b"node", "reason", b"reason", "regarding", b"regarding", "time", b"time", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "age", b"age", "before", b"before", "cause", b"cause", "clock", b"clock", "codes", b"codes", "duration", b"duration", "epoch", b"epoch", "id", b"id", "internal", b"internal", "message", b"message", "metadata", b"metadata", "node", b"node", "reason", b"reason", "regarding", b"regarding", "requested", b"requested", "time", b"time", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -50,7 +50,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "Metadata": Fields("name group uid generation resource_version labels created owner deleting"),
     "Key": Fields("kind group name"),
     "Event": Fields("metadata type reason message actor node regarding epoch time duration cause age clock before "
-                    "internal id"),
+                    "internal id requested"),
     "Operation": Fields("metadata spec status"),
     "OperationSpec": Fields(  # The only visible operation that has a command is a drill.
         "type group node step reason role force actor command timeout accept_loss accept_mixture at until lasts "

@@ -257,7 +257,8 @@ def _failure_start(events: Sequence[pb.Event], failed_at: int) -> int:
 
 def _is_user_action(event: pb.Event) -> bool:
     """Return whether a user caused the event, rather than a controller, an agent or a guard."""
-    return event.actor not in ("", "controller") and not event.actor.startswith(("agent/", "guard/"))
+    is_user = event.actor not in ("", "controller") and not event.actor.startswith(("agent/", "guard/"))
+    return is_user or event.requested
 
 
 def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[TimeSpan]:

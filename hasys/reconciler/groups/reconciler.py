@@ -172,7 +172,7 @@ class GroupReconciler:
         await self._releaser.remove_unused_drop_ins(is_deleted=delay == FORGET)
         self.serving_epoch = self._epoch if self._has_fully_started_in_epoch() else 0
         if self.serving_epoch and not is_instance(self.name):
-            self._reporter.report_interruptions(self._epoch, self._runners)
+            self._reporter.report_interruptions(self._epoch, self._runners, is_requested=self._restart is not None)
         self._update_monitor_suspension()
         self._record_local_state()
         await self._farm_readiness.report_readiness(self._epoch if self._is_running else 0, self._runners.values())

@@ -13,6 +13,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import Phase, boot_hash
 from hasys.placement import start_order
 from hasys.placement.start_order import Step, StepState
+from hasys.reconciler.cluster.batched_report_sender import build_event
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.groups.node_context import NodeContext
@@ -93,11 +94,12 @@ class GroupReporter:
             and (resource.status.node, resource.status.epoch) == (self._context.node, epoch)
         )
 
-    def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> None:
+    def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner], *, is_requested: bool) -> None:
         """Record when a required resource stops running while the group stays on this node, and when all run again.
 
         The leader shows only the phase Degraded then. A resource whose commits wait for a replica interrupts the group
         too, although the phase does not change. Call this once the group has come up at ``epoch``.
+        ``is_requested`` says that a user is restarting the group.
         """
         stored = self._context.cache.groups.get(self._group)
         phase = stored.status.phase if stored is not None else ""
@@ -136,7 +138,9 @@ class GroupReporter:
             cause = msg("agent.resource_state", "{resource} is {state}", resource=down[0], state=state.value) + (
                 concat(": ", condition.message) if condition.message else ""
             )
-            self._context.reporter.record_event("GroupInterrupted", group, epoch, cause)
+            event = build_event("GroupInterrupted", group, self._context.node, epoch, cause)
+            event.requested = is_requested
+            self._context.reporter.queue_event(event)
         else:
             self._context.reporter.record_event("GroupRestored", group, epoch, "")
 

@@ -13,6 +13,7 @@ import pytest
 
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.host.local_operations import LocalOperations
+from hasys.resources.driver import State
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.timed_stops import STOP_SECONDS, timed_stop
 from tests.support.messages import has_message
@@ -176,3 +177,13 @@ async def test_other_operations_and_groups_are_refused(tmp_path: Path) -> None:
         survivor.has_leader = True
         assert has_message(await survivor.run("Stop"), "local_override.quorum_returned")
         assert survivor.agent.running == {"db", "site"}
+
+
+async def test_only_the_interruption_of_a_restart_is_marked_as_requested(tmp_path: Path) -> None:
+    async with alone(tmp_path) as survivor:
+        assert await survivor.run("Restart") == ""
+        await anyio.sleep(5)
+        survivor.agent.drivers["site"].set_state(State.STARTING, restarts=1)
+        await anyio.sleep(5)
+        events = (event for report in survivor.agent.store.reports for event in report.events)
+        assert [event.requested for event in events if event.reason == "GroupInterrupted"] == [True, False]

@@ -286,6 +286,28 @@ async def test_takeover_is_one_failover_in_the_history_before_and_after_the_retu
     assert [timeline.kind for timeline in build_timelines(pair.committed)] == ["start", "failover"]
 
 
+@pytest.mark.parametrize(("end", "planned"), [("GroupRestored", [True]), ("GroupFailed", [True, False])])
+async def test_requested_restart_is_planned_unless_it_fails(pair: Pair, end: str, planned: list[bool]) -> None:
+    async def list_planned() -> list[bool]:
+        span = TimeSpan(0, pair.clusters[0].outages.observed_until)
+        found = await GroupHistory(pair.events, pair.outages).interruptions("c1", "web", span, True, 0)
+        return [item.planned for item in found[1:]]
+
+    await pair.begin()
+    await pair.take_over()
+    await pair.advance(20)
+    pair.outbox.append(pair.build("GroupInterrupted", 2))
+    pair.outbox[-1].MergeFrom(objects.Event(id="restart", actor="agent/n1", requested=True))
+    await pair.advance(4)
+    await pair.observe(end, 2)
+    if end == "GroupFailed":
+        pair.show_survivor("Failed", active="n1")
+    await pair.advance(10)
+    assert await list_planned() == planned
+    await pair.bring_back()
+    assert await list_planned() == planned
+
+
 async def test_late_report_of_the_unplugged_active_does_not_change_the_interruption(pair: Pair) -> None:
     await pair.begin()
     frozen = pair.build("GroupInterrupted", 1, "n2")
