@@ -113,7 +113,7 @@ _REASONS = (
     EventReason(
         "GroupRunning", N, "{group} is running on {node}",
         meaning="Every resource of the group is running.",
-        measures="the time since the group was assigned to this node",
+        measures="the time since the group was assigned to this node, or began to restart or to be degraded",
     ),
     EventReason(
         "GroupDegraded", W, "{group} is degraded on {node}: {cause}",

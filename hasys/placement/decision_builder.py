@@ -181,17 +181,19 @@ class DecisionBuilder:
         self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)
 
     # ------------------------------------------------------------ events
-    def add_group_event(self, name: str, reason: str, *, actor: str = "controller", **fields: object) -> None:
+    def add_group_event(
+        self, name: str, reason: str, *, actor: str = "controller", since: float | None = None, **fields: object
+    ) -> None:
         """Record an event about a group at its current epoch.
 
-        If the event has a duration, it counts from the beginning of the epoch. If this decision began the epoch, the
-        duration is how long the cause had lasted.
+        If the event has a duration, it counts from ``since`` or else from the beginning of the epoch. If this decision
+        began the epoch, the duration is how long the cause had lasted.
         """
         group = self.groups[name]
         duration = (
             self._cause_durations[name]
             if name in self._cause_durations
-            else self.now - self.wait_start_time(group.seen.epoch_since)
+            else self.now - self.wait_start_time(group.seen.epoch_since if since is None else since)
         )
         event = Event(
             reason,

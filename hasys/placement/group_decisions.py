@@ -221,7 +221,9 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
     is_handed_back = group.adoption is not None and group.adoption.phase.is_handed_back  # The service keeps running.
     if is_new_phase and phase in _PHASE_EVENTS and not (is_reported_by_farm or is_handed_back or restart):
-        builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
+        # The epoch may be months old when a restart ends, and its age would read as the time that the restart took.
+        since = group.seen.phase_since if (group.phase, phase) == (Phase.DEGRADED, Phase.RUNNING) else None
+        builder.add_group_event(name, _PHASE_EVENTS[phase], since=since, node=group.assignment.node, cause=reason)
 
 
 def _is_stopped_for_maintenance(builder: DecisionBuilder, name: str) -> bool:

@@ -18,7 +18,7 @@ from hasys.model.placement_records import (
 )
 from hasys.model.timing import PROFILES
 from tests.support.messages import has_message
-from tests.support.placement.builders import make_node
+from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
@@ -30,6 +30,7 @@ def decide_with(phase: Phase, state: ResourceState, *operations: Operation, main
     resources = (Resource("Application", "app", "n1", 3, state),)
     record = GroupRecord(Assignment("n1", 3), phase, maintenance=maintenance)
     web = Group("web", (Candidate("n1", 100),), resources=resources, record=record)
+    web = with_changes(web, phase_since=NOW - 3)
     nodes = {"n1": make_node("n1", NOW, state=NodeState.READY)}
     view = ClusterView(PROFILES["default"], 0, 0, NOW, 0, nodes=nodes, groups={"web": web}, operations=operations)
     return decide(view, NOW)
@@ -81,3 +82,9 @@ def test_restart_is_refused_in_maintenance() -> None:
     refused = decide_with(Phase.RUNNING, ResourceState.RUNNING, PENDING, maintenance="work").operations["restart"]
     assert refused.state is OperationState.FAILED
     assert has_message(refused.message, "restart.in_maintenance")
+
+
+@pytest.mark.parametrize(("before", "duration"), [(Phase.STARTING, NOW), (Phase.DEGRADED, 3.0)])
+def test_age_of_the_epoch_is_not_the_duration_of_a_restart(before: Phase, duration: float) -> None:
+    events = decide_with(before, ResourceState.RUNNING).events
+    assert [event.duration for event in events if event.reason == "GroupRunning"] == [duration]
