@@ -20,6 +20,8 @@ from hasys.placement.node_conditions import (
 
 BOOT_SECONDS = 5.0
 """The time by which the guard and the agent of a booting node follow its store."""
+SLOW_BOOT_SECONDS = 20.0
+"""The same for the agent of a busy node. Only a node without groups gets it, because a failover awaits the record."""
 _STATE_EVENTS = {
     NodeState.READY: "NodeReady",
     NodeState.NOT_READY: "NodeNotReady",
@@ -70,17 +72,22 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 def _may_be_booting(builder: DecisionBuilder, name: str) -> bool:
     """Return whether the node of a pair has just made an election possible, and its guard or agent may follow.
 
-    No leader has recorded its absence, so it would be reported as failing at the moment of its return. Only the record
-    and the event wait. Placement uses the node's current condition.
+    No leader has recorded its absence, so it would be reported as failing at the moment of its return.
+    The first reports may also be older. Only the record and the event wait. Placement uses the current condition.
     """
     node, view, condition = builder.nodes[name], builder.view, builder.get_node_condition(name)
     was_shut_down = bool(node.record.shutdown_boot_id) and node.record.state is not NodeState.LOST
     is_silent = condition.reason == NO_KEEP_ALIVE or (condition.is_lost and was_shut_down)
-    is_incomplete = condition is NO_AGENT or (is_silent and not node.seen.boot_id)
+    is_incomplete = condition.state is NodeState.NOT_READY or (is_silent and not node.seen.boot_id)
     is_recorded_as_up = node.record.state is NodeState.READY or was_shut_down
     if not (view.uses_tokens and is_recorded_as_up and node.seen.connected and is_incomplete):
         return False
-    return not builder.check_deadline_or_schedule(view.leader_since + BOOT_SECONDS)
+    may_be_slow = condition is NO_AGENT and all(group.assignment.node != name for group in builder.groups.values())
+    return _is_leader_new(builder, SLOW_BOOT_SECONDS if may_be_slow else BOOT_SECONDS)
+
+
+def _is_leader_new(builder: DecisionBuilder, seconds: float) -> bool:
+    return not builder.check_deadline_or_schedule(builder.view.leader_since + seconds)
 
 
 def _has_released_or_stopped(name: str, group: Group) -> bool:
@@ -110,6 +117,9 @@ def _record_interface_faults(builder: DecisionBuilder, name: str) -> None:
     record = builder.nodes[name].record
     before = record.networks
     faults = {fault.interface: fault for fault in network_fault_failover.conclusive_node_faults(name, builder.view)}
+    is_silent = any(fault.fault is FaultLevel.SILENT for fault in faults.values())
+    if is_silent and builder.view.uses_tokens and _is_leader_new(builder, BOOT_SECONDS):
+        return  # The report may be from before the return of the peer, whose absence no leader has seen.
     current = {
         interface: before.get(interface, "") if fault.fault is FaultLevel.UNSTEADY else fault.text
         for interface, fault in sorted(faults.items())

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import ClusterView, Group, Node, Role
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.node_conditions import cold_start_grace_seconds, discovery_timeout, node_loss_deadline
@@ -119,8 +120,10 @@ def test_witness_condition_follows_its_store_connection() -> None:
     assert condition_at(with_changes(Node("w", Role.WITNESS), connected=False), 999.0, view).is_lost
 
 
-@pytest.mark.parametrize(("has_guard", "reason"), [(False, "NodeLost"), (True, "NodeNotReady")])
-def test_node_of_a_pair_is_not_reported_while_it_boots(has_guard: bool, reason: str) -> None:
+@pytest.mark.parametrize(
+    ("has_guard", "reason", "wait"), [(False, "NodeLost", BOOT_SECONDS), (True, "NodeNotReady", 4 * BOOT_SECONDS)]
+)
+def test_node_of_a_pair_is_not_reported_while_it_boots(has_guard: bool, reason: str, wait: float) -> None:
     """Its store has made the election possible, and the record is from before its absence."""
     timing = PROFILES["default"]
 
@@ -131,8 +134,8 @@ def test_node_of_a_pair_is_not_reported_while_it_boots(has_guard: bool, reason: 
         return [event.reason for event in decide(view, now).events]
 
     soon = 90.1 + discovery_timeout(leader_view(timing))
-    assert reasons_at(soon) == []
-    assert reasons_at(90.0 + BOOT_SECONDS) == [reason]
+    assert reasons_at(soon) == reasons_at(89.9 + wait) == []
+    assert reasons_at(90.0 + wait) == [reason]
     assert reasons_at(soon, connected=False) == reasons_at(soon, uses_tokens=False) == [reason]
 
 
@@ -142,3 +145,31 @@ def test_shutdown_of_a_pairs_node_is_not_reported_again_while_it_boots() -> None
     view = replace(leader_view(timing, since=90.0), nodes={"n1": node}, uses_tokens=True)
     assert not decide(view, 90.1 + discovery_timeout(view)).events
     assert [event.reason for event in decide(view, 90.0 + BOOT_SECONDS).events] == ["NodeStopped"]
+
+
+def list_node_events(node: Node, now: float, *groups: Group) -> list[str]:
+    """Return the events about n1 under a leader that the return of a pair's node has made possible at 90 s."""
+    nodes = {"n1": with_changes(node, state=NodeState.READY), "n2": make_node("n2", now, state=NodeState.READY)}
+    view = leader_view(PROFILES["default"], since=90.0)
+    view = replace(view, nodes=nodes, groups={group.name: group for group in groups}, uses_tokens=True)
+    return [event.reason for event in decide(view, now).events if not event.group]
+
+
+def test_missing_agent_of_an_active_is_recorded_early_because_its_grace_period_begins_then() -> None:
+    web, now = Group("web", (Candidate("n1", 100),), record=GroupRecord(Assignment("n1", 1))), 90.0 + BOOT_SECONDS
+    assert list_node_events(make_node("n1", now, agent_alive=False), now, web) == ["NodeNotReady"]
+
+
+@pytest.mark.parametrize("message", ["", "another machine has the address"], ids=["no report yet", "an old report"])
+def test_unarmed_guard_is_recorded_only_if_that_outlasts_the_return(message: str) -> None:
+    for now, reasons in ((90.1, []), (90.0 + BOOT_SECONDS, ["NodeNotReady"])):
+        assert list_node_events(make_node("n1", now, armed=False, message=message), now) == reasons
+
+
+@pytest.mark.parametrize(
+    ("level", "now", "is_recorded"),
+    [(FaultLevel.SILENT, 91.0, False), (FaultLevel.SILENT, 90.0 + BOOT_SECONDS, True), (FaultLevel.LINK, 91.0, True)],
+)
+def test_silence_of_an_absent_peer_is_no_fault_at_its_return(level: FaultLevel, now: float, is_recorded: bool) -> None:
+    node = make_node("n1", now, networks=(InterfaceFault("eth0", level, "no response", ("n2",)),))
+    assert list_node_events(node, now) == ["InterfaceLost"] * is_recorded
