@@ -30,7 +30,7 @@ from hasys.model.placement_records import NodeState, Phase
 from hasys.model.terms import standard_term
 from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import group_rules, network_fault_failover
-from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, is_being_adopted, role_of
+from hasys.placement.displayed_node_role import ACTIVE, FAILED, explain_not_standby, is_being_adopted, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import (
     classify_problem,
@@ -337,6 +337,9 @@ class StatusBuilder:
                 hindered[candidate.node] = obstacle
         actives = [node for node, role in sorted(result.nodes.items()) if role == ACTIVE]
         result.active = info.assignment.node if info.assignment.node in actives else next(iter(actives), "")
+        if failure := self._find_lone_failure(info, result.active):
+            result.nodes[result.active] = FAILED
+            result.phase, result.active, reason = Phase.FAILED.value, "", get_prose(failure, "cause")
         if info.farm:
             instances = {
                 node: self._machine.group(instance.name) for node, instance in instances_by_node(info, view).items()
@@ -371,6 +374,17 @@ class StatusBuilder:
         if (bound := self._compute_loss_bound(info, view, overrun)) < math.inf:
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
+
+    def _find_lone_failure(self, group: Group, node: str) -> pb.Event | None:
+        """Return the event in which a node has recorded that its takeover has failed, unless that has ended since.
+
+        The store refuses the states of the resources until the node runs them at the leader's epoch.
+        """
+        if (epoch := group.seen.override_epochs.get(node)) is None:
+            return None
+        events = (obj.event for obj in self._machine.iterate_newest_events(group.name) if obj.event.epoch == epoch)
+        last = next((event for event in events if event.reason in ("GroupRunning", "GroupFailed")), None)
+        return last if last is not None and last.reason == "GroupFailed" else None
 
     def _explain_no_quorum(self, status: pb.GroupStatus) -> str:
         """Return the reason that a group shows while this member has no quorum, with its last recorded state."""
