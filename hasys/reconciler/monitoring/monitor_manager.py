@@ -106,6 +106,8 @@ class MonitorManager:
         self._running: dict[tuple[str, str], _RunningMonitor] = {}
         self._up_epochs: dict[str, int] = {}
         """The serving epoch of each group whose resources were all running at the last call of :meth:`reconcile`."""
+        self._failed: set[Ref] = set()
+        """The monitors whose failure has not ended. It outlasts their tasks, which a restart of the group replaces."""
         self._metrics: dict[tuple[str, str], mpb.MonitorFigure] = {}
         self._host_metrics = HostMetrics()
         self.last_metrics: mpb.NodeFigures | None = None
@@ -136,8 +138,12 @@ class MonitorManager:
                 self._running.pop((owner, name)).scope.cancel()
                 self._metrics.pop((owner, name), None)
         for name, monitor in monitors.items():
+            ref = Ref("Monitor", group, name)
+            result = self._deps.reporter.get_last_result(ref) or self._stored_result(ref)
+            if result.state == MonitorState.FAILED.value:
+                self._failed.add(ref)
             if name in suspended:
-                ref, verdict = Ref("Monitor", group, name), Verdict(MonitorState.WAITING, _SUSPENDED[suspension])
+                verdict = Verdict(MonitorState.WAITING, _SUSPENDED[suspension])
                 self._deps.reporter.queue_status_if_changed(
                     ref, self._to_result(verdict, suspended[name]), self._stored_result(ref)
                 )
@@ -290,7 +296,7 @@ class MonitorManager:
         check_context = CheckContext(group, name, commands, self._agent_state, self._deps.node, environment)
         callbacks = MonitorCallbacks(
             on_verdict=lambda verdict: self._report_verdict(ref, running),
-            record_event=lambda reason, cause: self._deps.reporter.record_event(reason, ref, running.epoch, cause),
+            record_event=lambda reason, cause: self._record_event(reason, ref, running.epoch, cause),
             on_first_success=lambda: self._on_first_success(ref, monitor, running),
             on_value=lambda value, unit: self._record_metric(ref, value, unit),
             restart=lambda: self._run_restart_action(ref, running.epoch, spec.restart, environment),
@@ -320,9 +326,23 @@ class MonitorManager:
                 if running.task.verdict.state is MonitorState.OK:  # A failure must reach the leader first.
                     self._tasks.start_soon(self.send_metrics)
 
+    def _record_event(self, reason: str, ref: Ref, epoch: int, cause: str) -> None:
+        if reason == "MonitorRecovered":
+            self._failed.discard(ref)
+        self._deps.reporter.record_event(reason, ref, epoch, cause)
+
+    def _has_open_failure(self, ref: Ref) -> bool:
+        """Return whether an earlier task has recorded a failure and no recovery. Without a leader, the outbox knows."""
+        events = (event for event in self._deps.reporter.outbox.list_events() if event.regarding == ref.key())
+        reasons = [event.reason for event in events if event.reason in ("MonitorFailed", "MonitorRecovered")]
+        return reasons[-1] == "MonitorFailed" if reasons else ref in self._failed
+
     def _on_first_success(self, ref: Ref, monitor: pb.Monitor, running: _RunningMonitor) -> None:
-        """Record the first response of the service after a start, but not after a mere restart of the agent."""
+        """Record the end of an earlier failure, and the first response after a start of the service (not the agent)."""
         epoch, stored = running.epoch, self._stored_result(ref)
+        if self._has_open_failure(ref):
+            self._deps.reporter.record_event("MonitorRecovered", ref, epoch, "")
+        self._failed.discard(ref)
         is_already_reported = (stored.epoch, stored.state) == (epoch, MonitorState.OK.value)
         if epoch and monitor_type(monitor.spec) in SERVICE_CHECKS and not is_already_reported:
             took = anyio.current_time() - running.since

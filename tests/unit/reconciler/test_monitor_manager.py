@@ -128,6 +128,41 @@ async def test_suspended_monitor_neither_fails_nor_restarts(tmp_path: Path) -> N
         assert harness.reported_results()[-1] == "Failed@3"
 
 
+async def test_fault_that_a_restart_of_the_group_ends_is_followed_by_one_recovery(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor())
+        await harness.reconcile(serving_epoch=3)
+        for _ in range(2):
+            harness.manager.reconcile("web", 3, Supervision.RESTART)
+            harness.agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
+            await harness.reconcile(serving_epoch=3)
+        assert harness.agent.store.events() == ["MonitorFailed", "MonitorRecovered"]
+
+
+@pytest.mark.parametrize(
+    ("stored", "uncommitted", "recoveries"),
+    [
+        ("Ok", [], 0),
+        ("Failed", [], 1),
+        ("Ok", ["MonitorFailed"], 1),
+        ("Failed", ["MonitorFailed", "MonitorRecovered"], 0),
+    ],
+)
+async def test_fault_that_a_reboot_ends_is_followed_by_a_recovery(
+    tmp_path: Path, stored: str, uncommitted: list[str], recoveries: int
+) -> None:
+    async with running_monitors(tmp_path) as harness:
+        agent, watched = harness.agent, monitor(on=mpb.MonitorSpec.All)
+        agent.store.failures_left, watched.status.nodes[NODE].state = 1000, stored
+        for reason in uncommitted:
+            agent.reporter.record_event(reason, Ref("Monitor", "web", "m"), 0, "")
+        agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
+        agent.put(watched)
+        await harness.reconcile(serving_epoch=0)
+        reasons = [event.reason for event in agent.reporter.outbox.list_events()]
+        assert reasons == uncommitted + ["MonitorRecovered"] * recoveries
+
+
 async def test_all_nodes_monitor_runs_without_group_and_reports_its_action(tmp_path: Path) -> None:
     async with running_monitors(tmp_path) as harness:
         harness.agent.put(monitor(on=mpb.MonitorSpec.All, action=mpb.MonitorSpec.Failover))
