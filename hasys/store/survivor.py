@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
 from hasys.api.schema.kinds import Resource, unwrap
@@ -69,6 +69,8 @@ class Survivor:
     """The groups that ran here without hasys, and whose data the operator has chosen over that of every other node."""
     competitor: str = ""
     """The survivor that has left this node behind, if that and not a confirmation is the reason to continue alone."""
+    serving_since: Mapping[str, int] = field(default_factory=dict)
+    """The Unix time at which each serving group began to serve, if it is known."""
 
     @property
     def may_lack_changes(self) -> bool:
@@ -125,7 +127,11 @@ class Survivor:
         for obj, group, resources in list_groups(state):
             if not is_pinned(group):
                 record = self._rewrite_replica_records(group, resources)
-                write_record(replace(record, assignment=self._reassign(group)), obj, now())
+                assignment = self._reassign(group)
+                write_record(replace(record, assignment=assignment), obj, now())
+                is_new_epoch = assignment.epoch != group.assignment.epoch
+                if is_new_epoch and group.name in self.held and group.name in self.serving_since:  # It does not stop.
+                    obj.group.status.assignment.since.FromSeconds(self.serving_since[group.name])
         off = {member.name for member in self.membership.members if member.runs_groups} & self.absent
         for obj in state.objects:
             if obj.HasField("node"):

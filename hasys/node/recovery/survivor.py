@@ -69,10 +69,19 @@ def plan_continuation(config: NodeConfig) -> ContinuationPlan:
 
 
 def _list_frozen_groups(config: NodeConfig) -> dict[str, int]:
-    since = group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING)
-    booted_at = now().seconds - time.monotonic()
+    since = _read_start_times(config)
     frozen = (entry["group"] for entry in _query_guard(config)["groups"] if entry.get("frozen"))
-    return {group: int(booted_at + since.get(group, 0)) for group in frozen}
+    return {group: since.get(group) or _to_unix_time(0.0) for group in frozen}
+
+
+def _read_start_times(config: NodeConfig) -> dict[str, int]:
+    """Return the serving groups, each with the Unix time since which it has served."""
+    since = group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING)
+    return {group: _to_unix_time(began) for group, began in since.items()}
+
+
+def _to_unix_time(monotonic: float) -> int:
+    return int(now().ToNanoseconds() / 1e9 - time.monotonic() + monotonic)
 
 
 def continue_alone(plan: ContinuationPlan, timeout: float = 60.0) -> None:
@@ -167,12 +176,13 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
             )
         )
     held = {entry["group"]: entry["planned"][0] for entry in guard["groups"] if entry["permitted"]}
-    serving = frozenset(group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING))
+    since = _read_start_times(config)
     absent = frozenset(member.name for member in others) - responding
     outdated = frozenset((guard.get("arbiter") or guard.get("gateway") or {}).get("peer_standalone", ()))
     if fallback or informants:
         outdated = frozenset(obj.group.metadata.name for obj in machine.list("Group"))
-    return Survivor(config, machine, members.current, absent, held, serving, outdated), journal, informants
+    survivor = Survivor(config, machine, members.current, absent, held, frozenset(since), outdated, serving_since=since)
+    return survivor, journal, informants
 
 
 def _find_informants(config: NodeConfig, responding: Sequence[Member], term: int) -> tuple[str, ...]:

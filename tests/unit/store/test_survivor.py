@@ -93,3 +93,10 @@ def test_only_a_voter_makes_a_member_give_up_its_log(config: NodeConfig) -> None
     membership = Membership.decode(Membership(members, others, 9, 1, 50, others).encode())
     assert (membership.survivor_term_for("n1", "n2"), membership.survivor_term_for("w", "n2")) == (50, 0)
     assert membership.with_learner_promoted("n2").survivor_term_for("n1", "n2") == 0
+
+
+@pytest.mark.parametrize(("held", "is_kept"), [({"web": 5}, True), ({}, False)])
+def test_group_that_continues_keeps_the_time_of_its_start(config: NodeConfig, held: Any, is_kept: bool) -> None:
+    state = build(config, ON_N2, held=held, serving=WEB, serving_since={"web": 1_000}).build_state()
+    (since,) = (obj.group.status.assignment.since.seconds for obj in state.objects if obj.HasField("group"))
+    assert (since == 1_000) == is_kept
