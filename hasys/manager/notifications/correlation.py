@@ -43,7 +43,7 @@ _START_PROBLEMS = ("GroupBlocked", "GroupDegraded", "GroupFailed", "StartFailed"
 _FENCING_STEPS = ("FenceStarted", "NodeFenced", "FenceConfirmed")
 _COPYING_STATES, _IN_SYNC_STATES = {"Joining", "Copying", "Rewinding"}, {"Writing", "Primary", "InStep"}
 _FIRST_COPY_BACKUP = f"/kept-{NO_TIMELINE}-"
-"""Identifies the quarantined files of a directory that was never a replica, and thus has no acknowledged writes."""
+"""Marks the files that a first copy may have quarantined, in the events of an agent of 0.4.0. Those have no ID."""
 
 
 class ClusterIncidents:
@@ -99,7 +99,7 @@ class ClusterIncidents:
             is_overdue = not is_recent and item.is_open(event)  # a series of commands must not defer it forever
             has_work = any(other.work for other in (item, self._whole, *self._nodes_of(item)))
             return has_work and not is_overdue and not self._faulty_nodes_of(item)
-        if reason in ("FilesSetAside", "DataQuarantined"):
+        if reason in ("FilesSetAside", "DataQuarantined") and not event.id:  # later agents know what is expected
             return _FIRST_COPY_BACKUP in event.message and (Work.CHANGE in item.work or Work.COPY in item.work)
         if reason == "GroupDegraded":  # a resource or monitor that fails has an event of its own
             return Work.MAINTENANCE in item.work or (Work.CHANGE in item.work and self._age(event) < SETTLE_SECONDS)

@@ -181,10 +181,15 @@ async def test_fault_during_a_drain_is_alerted(replay: Replay) -> None:
     assert "w is lost" in alert.text
 
 
-async def test_quarantine_of_a_former_replica_is_alerted_even_after_a_change(replay: Replay) -> None:
+@pytest.mark.parametrize(("timeline", "event_id"), [("7f3a", ""), ("own", "a1")], ids=["diverged", "modified"])
+async def test_quarantine_of_a_former_replica_is_alerted_even_after_a_change(
+    replay: Replay, timeline: str, event_id: str
+) -> None:
     await replay.load("witness-creation")
     await replay.play()
-    await replay.publish(event("FilesSetAside", replay.now, "shop", cause="/srv/.hasys/kept-7f3a-b5aa13f8"))
+    kept = event("FilesSetAside", replay.now, "shop", cause=f"/srv/.hasys/kept-{timeline}-b5aa13f8")
+    kept.id = event_id
+    await replay.publish(kept)
     await replay.advance(7)
     assert _titles(replay) == ["[Warning]"]
 
