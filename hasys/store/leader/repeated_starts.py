@@ -24,7 +24,10 @@ def is_repeated_start(event: pb.Event, machine: ClusterStateMachine) -> bool:
     recent = _list_since_last_decision(event.regarding.name, machine)
     if not any(item.reason == "OathAdopted" for item in recent):
         return any((item.reason, item.epoch) == (event.reason, event.epoch) and item.id for item in recent[-1:])
-    events = _sort(reversed([obj.event for obj in machine.iterate_newest_events(event.regarding.name)]))
+    stored = [obj.event for obj in machine.iterate_newest_events(event.regarding.name)]
+    ends = (item for item in stored if item.reason == "GroupRestored" and item.epoch < event.epoch)
+    restored = max((item.time.ToNanoseconds() for item in ends), default=0)  # The node has told the end of a restart.
+    events = _sort(e for e in reversed(stored) if e.reason != "ResourceStopped" or e.time.ToNanoseconds() > restored)
     starts = (item for item in events if item.reason in START_REASONS)
     last_reasons = [item.reason for item in events[-2:]]
     return last_reasons == ["GroupRunning", "OathAdopted"] and continues_takeover(events[-1], starts)

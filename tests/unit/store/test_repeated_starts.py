@@ -23,6 +23,7 @@ def event(reason: str, time: int, epoch: int = 2, *, is_observed: bool = True) -
 
 TAKEOVER = (event("FailoverStarted", 10), event("GroupRunning", 12))
 MOVE = event("MoveStarted", 10, 3, is_observed=False)
+STOP = event("ResourceStopped", 50)
 ADOPTION = event("OathAdopted", 100, 3, is_observed=False)
 
 
@@ -32,6 +33,8 @@ ADOPTION = event("OathAdopted", 100, 3, is_observed=False)
         pytest.param((*TAKEOVER, ADOPTION), True, id="nothing has happened"),
         pytest.param((ADOPTION, *TAKEOVER), True, id="the takeover is committed late"),
         pytest.param((MOVE, event("GroupRunning", 12, 3)), True, id="the leader had gone during a move"),
+        pytest.param((*TAKEOVER, STOP, event("GroupRestored", 52), ADOPTION), True, id="a restart is over"),
+        pytest.param((*TAKEOVER, event("GroupRestored", 40), STOP, ADOPTION), False, id="a restart is not over"),
         pytest.param((MOVE,), False, id="an ordinary move"),
         pytest.param((MOVE, event("GroupRunning", 12, 2)), False, id="the start of an earlier epoch"),
         pytest.param((ADOPTION,), False, id="an older agent has recorded nothing"),
