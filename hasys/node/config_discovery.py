@@ -61,9 +61,11 @@ def find_own_member(context: Path, path: Path | None = None) -> NodeConfig | Non
     if explicit := path or os.environ.get(CONFIG_VARIABLE):
         return load(Path(explicit))
     context = context.expanduser().resolve()
-    cluster_dir = context.parent if context.is_dir() else context.parent.parent
+    settings_dir = context if context.is_dir() else context.parent
+    # Beside a copy of the settings, such as the one in ~/.config/hasys, a node.yaml belongs to some other program.
+    is_in_cluster_dir = settings_dir.name == "client" or (settings_dir.parent / "client").is_dir()
     errors: list[ConfigRefused] = []
-    members = _load_valid_members(cluster_dir.glob("*/node.yaml"), errors)
+    members = _load_valid_members(settings_dir.parent.glob("*/node.yaml") if is_in_cluster_dir else (), errors)
     if not members:  # The settings may be a copy, be missing, or belong to another cluster.
         from hasys.api.client import load_context
 

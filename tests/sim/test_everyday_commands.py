@@ -29,7 +29,7 @@ OBJECTS = [
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SimulatedCluster]:
-    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client.yaml"))
+    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client" / "client.yaml"))
     documents = (
         {"apiVersion": "hasys/v1", "kind": kind, "metadata": name, "spec": spec} for kind, name, spec in OBJECTS
     )

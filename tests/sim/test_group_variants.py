@@ -40,7 +40,7 @@ def profile(names: list[str], directories: tuple[str, ...] = ()) -> ServiceProfi
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimulatedCluster]:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client.yaml"))
+    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client" / "client.yaml"))
     monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path)
     monkeypatch.setattr("os.geteuid", lambda: 0)
     monkeypatch.setattr(Process, "try_monitor", AsyncMock(return_value=api.TryMonitorResponse()))

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.cli.commands.recover import command
+from hasys.node.config_discovery import find_own_member
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
 
@@ -27,6 +28,13 @@ def test_file_of_another_member_is_not_needed(hasys: Run, recovery: Mock) -> Non
     result = hasys("recover")
     assert (result.exit_code, result.output) == (0, "")
     assert recovery.call_args.args[0].name == "n1"
+
+
+def test_foreign_node_yaml_beside_copied_settings_is_ignored(hasys: Run, recovery: Mock, tmp_path: Path) -> None:
+    for file in (tmp_path / "config/hasys/client.yaml", tmp_path / "config/other/node.yaml"):
+        file.parent.mkdir(parents=True)
+        file.write_text("cluster: demo\n")
+    assert find_own_member(tmp_path / "config/hasys/client.yaml") is None
 
 
 @pytest.mark.parametrize("content", [b"members: [", b"", b"- 1", b"\0" * 64, b"\xff\xfd"], ids=range(5))
