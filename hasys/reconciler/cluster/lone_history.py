@@ -112,7 +112,8 @@ class LoneHistory(ChangeSender):
             event.reason in _START_REASONS and event.regarding.name == report.group and event.id != event_id
             for event in self._reporter.outbox.list_events()
         )
-        previous = stored.node or stored.last_node
+        is_moving = stored.previous_node and not stored.revoked  # The target of a switchover has not run it yet.
+        previous = stored.previous_node if is_moving else stored.node or stored.last_node
         if previous in ("", self._node) or any(earlier):
             cause = msg("lone_history.restart", "this node continues alone, because the other one does not respond")
             return build_event("RestartOnNode", ref, self._node, report.epoch, cause)

@@ -57,7 +57,7 @@ class StandbyGroupsSender(ChangeSender):
                 and not self._guard.is_frozen(name)
                 and self.is_in_sync(name)
                 and self._are_volumes_in_sync(group)
-                and not is_in_maintenance(self._cache, name, group.status.assignment.node)
+                and not is_in_maintenance(self._cache, name, _find_holder(group, self._node))
             }
         )
         groups = {
@@ -71,7 +71,7 @@ class StandbyGroupsSender(ChangeSender):
             self._last_sent = current
 
     def _with_remote_anchors(self, name: str) -> set[str]:
-        """Return the group and those that it must run with, as far as they are not assigned to this node.
+        """Return the group and those that it must run with, as far as this node does not have them yet.
 
         A follower is taken over only together with them, and no earlier.
         """
@@ -79,7 +79,7 @@ class StandbyGroupsSender(ChangeSender):
         while (group := self._cache.groups.get(name)) is not None:
             name = group.spec.placement.with_group
             anchor = self._cache.groups.get(name)
-            if not name or name in names or (anchor is not None and anchor.status.assignment.node == self._node):
+            if not name or name in names or (anchor is not None and _find_holder(anchor, self._node) == self._node):
                 break
             names.add(name)
         return names
@@ -106,7 +106,7 @@ class StandbyGroupsSender(ChangeSender):
         ]
         if not can_outlive_lease(members):
             return 0.0
-        name = self._cache.groups[group].status.assignment.node
+        name = _find_holder(self._cache.groups[group], self._node)
         holder = self._cache.nodes.get(name)
         watchdog = seconds(holder.status.watchdog) if holder is not None else 0.0
         fencing = self._cache.fencings.get(name)
@@ -125,5 +125,15 @@ def takeover_epoch(group: pb.Group, node: str) -> int:
     # In the phase Starting, the Active may already be in the next one, after which no fence covers the service.
     is_managed = adoption_phase(group) in (None, AdoptionPhase.STOPPING, AdoptionPhase.ADOPTED)
     should_run = is_managed and not (assignment.stopped or group.metadata.HasField("deleting"))
-    is_standby = any(candidate.name == node for candidate in spec.nodes) and assignment.node not in ("", node)
+    is_standby = any(candidate.name == node for candidate in spec.nodes) and _find_holder(group, node) not in ("", node)
     return max(assignment.epoch, assignment.previous_epoch) + 1 if is_automatic and should_run and is_standby else 0
+
+
+def _find_holder(group: pb.Group, node: str) -> str:
+    """Return the node that has the group from the point of view of ``node``, or "".
+
+    The target of a switchover remains a Standby while the source stops the group, because the source may die meanwhile.
+    """
+    assignment = group.status.assignment
+    is_arriving = assignment.node == node and assignment.previous_node and not assignment.revoked
+    return assignment.previous_node if is_arriving else assignment.node

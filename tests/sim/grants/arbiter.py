@@ -237,7 +237,10 @@ class ArbiterSimulation(TwoNodeSimulation):
 
     def standby_groups(self, node: str) -> Mapping[str, float]:
         state = self.read_state(node)
-        return {g: 0.0 for g, assignment in state.groups.items() if assignment.node != node} if state else {}
+        assignments = state.groups if state else {}
+        # The real leader forgets the source of a switchover once it has released the group. This one never does.
+        arriving = {g for g, a in assignments.items() if a.previous_node not in ("", node) and not a.revoked}
+        return {g: 0.0 for g, assignment in assignments.items() if assignment.node != node or g in arriving}
 
     def io_seconds(self, node: str) -> float:
         rng = self.world.rng

@@ -133,6 +133,15 @@ async def test_takeover_is_a_failover_and_its_repetition_after_a_reboot_is_a_res
     assert await node.history.describe_takeover(TAKEOVER, "forced") is None
 
 
+@pytest.mark.parametrize(
+    ("source", "target", "reason"), [("n2", "n1", "FailoverStarted"), ("n1", "n2", "RestartOnNode")]
+)
+async def test_takeover_during_a_switchover_is_a_failover_only_for_its_target(source, target, reason) -> None:
+    node = Survivor()
+    node.cache.groups["web"].status.assignment.MergeFrom(pb.Assignment(node=target, previous_node=source))
+    assert (await node.history.describe_takeover(TAKEOVER, "first")).reason == reason
+
+
 async def test_states_are_recorded_without_a_leader_and_a_failure_is_always_ended() -> None:
     node = Survivor()
     for has_leader, state in [

@@ -126,6 +126,23 @@ def test_no_takeover_when_operator_decides_or_group_cannot_run_here(
     assert takeover_epoch(web, NODE) == 0
 
 
+@pytest.mark.parametrize(("is_revoked", "groups"), [(False, {"web": StandbyGroup(6, 10.5)}), (True, {})])
+async def test_target_of_a_switchover_takes_over_from_a_source_that_dies_during_its_stop(is_revoked, groups) -> None:
+    cache, guard, web = ObjectCache(), RecordingGuard(), group_on_n2()
+    web.status.assignment.CopyFrom(
+        pb.Assignment(node=NODE, epoch=5, previous_node="n2", previous_epoch=4, revoked=is_revoked)
+    )
+    source = pb.Node(metadata={"name": "n2"}, status={"watchdog": {"seconds": 10}})
+    cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (web, source, app())], synced=True))
+    sender = StandbyGroupsSender(cache, guard, NODE)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(sender.run)
+        sender.schedule_send()
+        await anyio.wait_all_tasks_blocked()
+        tasks.cancel_scope.cancel()
+    assert guard.updates == [groups]
+
+
 async def test_standby_groups_are_sent_on_change_and_to_new_guard() -> None:
     cache, guard = ObjectCache(), RecordingGuard()
     sender = StandbyGroupsSender(cache, guard, NODE)
