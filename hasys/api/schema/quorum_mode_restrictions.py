@@ -17,6 +17,7 @@ ETCD_ELECTION_SECONDS = 2.0
 """The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
 _SAFE = "safe"
 _GATEWAY = "gateway"
+_ARBITER = "arbiter"
 _ALONE_ALLOWED = "alone-allowed"
 """The two-node policy under which both nodes may serve at once."""
 _DISK_NEEDS_ARBITER = msg(
@@ -82,9 +83,25 @@ def check_two_node_replication(
             yield Fault(ref_of(obj), "spec.placement.apartFrom", _APART_NEEDS_LEADER)
         elif policy == _GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
             yield Fault(ref_of(obj), "kind", _DISK_NEEDS_ARBITER)
+        elif policy == _ARBITER and obj.HasField("replicated_volume") and view.get(ref_of(obj)) is None:
+            yield from check_volume_networks([obj], view)
         elif policy == _SAFE and _may_start_replica(obj) and not _may_start_replica(view.get(ref_of(obj))):
             # A stored one must not block its own correction, an undo, or the removal of a failed third voter.
             yield from check_replica_commands([obj])
+
+
+def check_volume_networks(volumes: Iterable[pb.Object], view: StateReader) -> Iterator[Fault]:
+    """Yield a fault for each DRBD volume that one unplugged cable could leave down under the policy arbiter.
+
+    The Active may keep its lock, and only a leader can move the volume.
+    """
+    if any(len(obj.node.spec.addresses) == 1 for obj in view.list("Node") if obj.node.spec.role != pb.NodeSpec.Witness):
+        message = msg(
+            "validation.volume_needs_two_networks",
+            "with policy arbiter and a single network, an Active whose cable fails could not pass a DRBD volume on: "
+            "use a ReplicatedDirectory, a witness, or a cluster whose nodes have addresses in two networks",
+        )
+        yield from (Fault(ref_of(obj), "kind", message) for obj in volumes)
 
 
 def check_replica_commands(objects: Iterable[pb.Object]) -> Iterator[Fault]:

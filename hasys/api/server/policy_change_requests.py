@@ -11,9 +11,13 @@ from dataclasses import replace
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCES
-from hasys.api.schema.quorum_mode_restrictions import check_replica_commands, check_two_node_replication
+from hasys.api.schema.quorum_mode_restrictions import (
+    check_replica_commands,
+    check_two_node_replication,
+    check_volume_networks,
+)
 from hasys.api.server.ttl_changes import ttl_for_mode
-from hasys.config import SAFE, Member, NodeConfig
+from hasys.config import ARBITER, SAFE, Member, NodeConfig
 from hasys.config.node_yaml_parser import check_mode
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
@@ -150,6 +154,9 @@ class PolicyChangePlanner:
         except ConfigRefused as e:
             raise Invalid((), str(e)) from None
         self._check_objects(mode.policy)
+        if mode.policy == ARBITER != self.record.mode.policy:
+            for fault in check_volume_networks(self._machine.list("ReplicatedVolume"), self._machine):
+                raise CodedRefusal(concat(str(fault.ref), ": ", fault.message), Code.DATA_NEEDS_THIRD_VOTER)
         return replace(mode, ttl=self._choose_ttl(mode.policy))
 
     def _choose_ttl(self, policy: str) -> float:

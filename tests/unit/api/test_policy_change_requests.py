@@ -177,6 +177,25 @@ def test_change_to_safe_is_refused_with_a_replica_command(record: PolicyRecord) 
     assert pair.set_policy(Mode("alone-allowed")).target == Mode("alone-allowed")
 
 
+@pytest.mark.parametrize("addresses", [["192.0.2.1"], ["192.0.2.1", "198.51.100.1"]])
+def test_drbd_under_arbiter_needs_two_networks_unless_it_is_already_set_up(addresses: list[str]) -> None:
+    log, volume = (
+        log_with(PolicyRecord(SAFE_MODE)),
+        pb.Object(replicated_volume={"metadata": {"name": "v", "group": "web"}}),
+    )
+    log.must_put(
+        pb.Object(node={"metadata": {"name": "n1"}, "spec": {"addresses": addresses}}), group("web", "n1", "n2")
+    )
+    assert bool([*check_two_node_replication([volume], log.machine, "arbiter")]) == (len(addresses) == 1)
+    log.must_put(volume)
+    assert not [*check_two_node_replication([volume], log.machine, "arbiter")]
+    if len(addresses) == 1:
+        with pytest.raises(Refused, match=pattern("validation.volume_needs_two_networks")):
+            planner(log, N1, N2).set_policy(ARBITER)
+    else:
+        assert planner(log, N1, N2).set_policy(ARBITER).target == ARBITER
+
+
 def test_third_voter_stays_while_a_group_with_a_replica_command_runs() -> None:
     log = log_with_replica_command(PolicyRecord(MAJORITY_MODE))
     with pytest.raises(Refused, match=pattern("api.removal_endangers_replica", group="web")):

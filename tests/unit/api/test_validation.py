@@ -611,7 +611,10 @@ def test_gateway_policy_refuses_more_groups_than_a_heartbeat_holds() -> None:
 @pytest.mark.parametrize("kind", ["shared_disk", "replicated_volume"])
 def test_disks_are_refused_under_gateway_policy(kind: str) -> None:
     two_nodes, resource = CommandLog(), pb.Object(**{kind: {"metadata": {"name": "disk", "group": "web"}}})
-    two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
+    nodes = [node(f"n{number}", f"10.0.0.{number}") for number in (1, 2)]
+    for number, member in enumerate(nodes, 1):
+        member.node.spec.addresses.append(f"10.0.1.{number}")
+    two_nodes.must_put(*nodes, group())
     assert not [*check_two_node_replication([resource], two_nodes.machine, "arbiter")]
     (fault,) = check_two_node_replication([resource, directory(), database()], two_nodes.machine, "gateway")
     assert "use a ReplicatedDirectory" in str(fault)
