@@ -14,6 +14,7 @@ from collections.abc import Mapping, Set
 from dataclasses import replace
 
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
+from hasys.lease.frozen_groups import CANNOT_THAW
 from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
@@ -46,7 +47,7 @@ class ArbiterLocks:
         self.standbys: Mapping[str, float] = {}
         """The groups that this node would take over, each with the seconds that it may outlive its lock on the peer."""
         self.interrupted: set[str] = set()
-        """The groups that stopped here only because the storage was unavailable. They start again with their lock."""
+        """The groups that stopped here only because they had no valid lock. They start again once they have one."""
         self._running_by_lock: Mapping[str, float] = {}
         """When the lock of each group that ran at the end of the last round expires."""
         self.yields = Yields(holder)
@@ -127,7 +128,16 @@ class ArbiterLocks:
             for group, held in self.holder.held_groups().items()
             if self.holder.is_extended_by(held.right, RenewalSource.LOCK) and not is_instance(group)
         }
-        return effects + self.holder.extend(extensions)
+        return effects + self.holder.extend(extensions) + self._stop_groups_that_cannot_thaw(now)
+
+    def _stop_groups_that_cannot_thaw(self, now: float) -> list[Effect]:
+        """Stop the groups that froze before they had their lock, as after a switchover, so that they can start."""
+        holder, effects = self.holder, list[Effect]()
+        for group in sorted(self.interrupted & holder.frozen.keys()):
+            has_lock = self.claim_table.valid_until(group) > now
+            if holder.frozen[group].lock_mark is None and has_lock and holder.is_isolated(now):
+                effects += holder.stop_frozen_group(group, CANNOT_THAW)
+        return effects
 
     def _suspend_claims_without_token(self) -> None:
         """Suspend each claim of an earlier guard whose group this node neither holds nor has the token for.
@@ -141,14 +151,14 @@ class ArbiterLocks:
                 self.claim_table.suspend(group, self.holder.ttl)
 
     def _note_interrupted_groups(self, now: float) -> None:
-        """Remember each group that has stopped because its lock expired while no leader answered.
+        """Remember each group that has stopped for lack of a valid lock while no leader answered.
 
         Its epoch has been released, so its ownership token alone cannot start it again.
         """
         holder = self.holder
         expired = {group for group, until in self._running_by_lock.items() if until - holder.fence_budget <= now}
         idle = holder.tokens().keys() - holder.held_groups().keys() if not holder.lease_status(now)[0] else set()
-        self.interrupted = set(filter(self.claim_table.is_lock_held, (self.interrupted | expired) & idle))
+        self.interrupted = (self.interrupted | expired) & idle & self.claim_table.claims.keys()
         self.interrupted -= self.yields.begun()
 
     def set_standalone(self, group: str, standalone: bool) -> bool:

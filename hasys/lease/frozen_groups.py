@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hasys.lease.holder_state import HeldGroup
+from hasys.model.coded_messages import msg
 from hasys.model.timing import add_clock_drift_margin
 
 MAX_FROZEN_SECONDS = 300.0
@@ -20,6 +21,8 @@ MAX_FROZEN_TTLS_AFTER_STALL = 10
 """The same limit for :attr:`FreezeScope.STALLS`. It covers an election."""
 OBJECTION_TTLS = 2
 """How long a thaw waits to hear of a quorum override on a node whose report the lease rules do not require."""
+CANNOT_THAW = msg("gateway.no_leader_for_thaw", "without a leader, the group can only start anew")
+"""Why a frozen group is stopped although this node has its lock: the lock does not prove that it always had it."""
 
 
 class FreezeScope(StrEnum):

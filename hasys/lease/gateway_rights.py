@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Set
 
+from hasys.lease.frozen_groups import CANNOT_THAW
 from hasys.lease.gateway_lease import PairLease
 from hasys.lease.gateway_wire import ACCEPTED, YIELDED, Echo, GroupState, Heartbeat, group_key
 from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
@@ -261,8 +262,7 @@ class GatewayRights:
             if not can_thaw and now - max(since, holder.answered_at) >= holder.isolation_timeout:
                 del self._expired[group]
                 self.interrupted.add(group)
-                reason = msg("gateway.no_leader_for_thaw", "without a leader, the group can only start anew")
-                effects += holder.stop_frozen_group(group, reason)
+                effects += holder.stop_frozen_group(group, CANNOT_THAW)
         return effects
 
     def _update_records(self, now: float) -> None:

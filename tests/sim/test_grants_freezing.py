@@ -18,6 +18,7 @@ from tests.sim.grants.gateway import GatewaySimulation
 from tests.sim.grants.gateway_scenario import GatewayScenario
 from tests.sim.grants.scripts import Script
 from tests.sim.grants.simulation import LeaseSimulation
+from tests.sim.grants.state import Assign
 from tests.sim.grants.two_node_scenarios import ArbiterScenario, TwoNodeScenario
 from tests.sim.grants.world import Violation
 from tests.sim.seeds import seed_range
@@ -283,6 +284,24 @@ def test_arbiter_pair_continues_after_a_switch_reboot(arbiter, has_link):
         arbiter.heal()
     run_for(arbiter, 3.0)
     assert outcome(arbiter) == ("n1", 1)
+
+
+@pytest.mark.parametrize("freezes", [True, False])
+def test_target_of_a_switchover_starts_anew_if_the_source_dies_before_it_withdraws_its_claim(arbiter, freezes):
+    arbiter.world.freezes_groups = freezes
+    arbiter.without_disk = {"n1"}
+    (leader,) = arbiter.leaders()
+    leader.execute(partial(leader.propose, Assign("web", leader.state.groups["web"].epoch, "n2", False)))
+    arbiter.standby_groups = lambda node: {}
+    for _ in range(300):
+        if arbiter.active_after(0.01) == "n2":
+            break
+    run_for(arbiter, 0.1)
+    arbiter.set_power("n1", on=False)
+    arbiter.machines["n2"].guard.holder.claim_table.lifetime = 5 * arbiter.ttl  # As in the product.
+    assert arbiter.active_after(2.0) is None
+    assert arbiter.active_after(8.0) == "n2"
+    assert (arbiter.world.thaw_count, arbiter.world.stopped_in_order) == (0, ["n2"] * freezes)
 
 
 def test_lock_does_not_thaw_a_group_that_is_stopping(arbiter):
