@@ -31,8 +31,8 @@ def _weaken_fault(fault: InterfaceFault, *, is_frozen: bool) -> InterfaceFault:
     The fault may end meanwhile, and the leader would then move groups off a healthy node. A missing link stays, because
     it explains why the other nodes get no answers, unless a freeze is waiting for that link to return.
     """
-    is_peer_silent = fault.fault is FaultLevel.SILENT and not fault.gateway  # This must not prevent a takeover.
-    keeps_level = is_peer_silent or (fault.fault is FaultLevel.LINK and not is_frozen)
+    # A silent peer must not prevent a takeover.
+    keeps_level = fault.is_only_peer_silent or (fault.fault is FaultLevel.LINK and not is_frozen)
     return replace(fault, fault=fault.fault if keeps_level else FaultLevel.UNSTEADY, unheard=())
 
 

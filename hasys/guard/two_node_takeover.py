@@ -20,7 +20,7 @@ from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.group_hold_rules import MAJORITY, HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.model.coded_messages import msg
-from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.network_faults import InterfaceFault
 from hasys.model.node_fault import NodeFault
 from hasys.model.timing import format_seconds
 
@@ -92,7 +92,7 @@ class TwoNodeTakeover:
             locks.standbys = waits
             locks.interrupted -= self.suppressed
             if resumed := [group for group in locks.won_groups(now) if can_serve and group not in self.standbys]:
-                cause = msg("guard_takeover.arbiter_returned", "the arbiter is available again")
+                cause = msg("guard_takeover.arbiter_returned", "this node has the lock on the arbiter")
                 reason = msg(
                     "guard_takeover.by_policy", "policy {policy}: {reason}", policy=holder.policy, reason=cause
                 )
@@ -241,6 +241,4 @@ def has_unhealthy_interface(addresses: Iterable[Address], faults: Iterable[Inter
     An unreachable peer alone does not count, because the peer may be powered off.
     """
     interfaces = {address.interface for address in addresses}
-    return any(
-        fault.interface in interfaces and (fault.fault is not FaultLevel.SILENT or fault.gateway) for fault in faults
-    )
+    return any(fault.interface in interfaces and not fault.is_only_peer_silent for fault in faults)

@@ -128,3 +128,8 @@ class InterfaceFault:
     """
     gateway: bool = False
     """For ``SILENT``, whether a gateway was probed as well."""
+
+    @property
+    def is_only_peer_silent(self) -> bool:
+        """Whether the fault may just mean that the other members are off."""
+        return self.fault is FaultLevel.SILENT and not self.gateway

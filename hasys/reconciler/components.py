@@ -138,7 +138,10 @@ class Components:
         self.standby_sender.is_in_sync = lambda name: name not in self.held_groups and self.replicas.can_take_over(name)
         self.standby_sender.is_enabled = lambda: self.policy.mode.policy in TAKEOVER_POLICIES
         self.isolation = Isolation(
-            config.name, cache, lambda: self.guard.network_faults if self.policy.mode.policy == ARBITER else ()
+            config.name,
+            cache,
+            lambda: self.guard.network_faults if self.policy.mode.policy == ARBITER else (),
+            lambda: self.networks.list_uplinks(),
         )
         self.standalone_flag = StandaloneFlag(cache, self._set_standalone)
 
@@ -153,6 +156,7 @@ class Components:
         self.networks = NetworkWatcher(
             config, self.cache, self.registrar, self.addresses, self.guard, lambda: self.readiness.recheck_all()
         )
+        self.networks.is_arbiter = lambda: self.policy.mode.policy == ARBITER
         self.metric_sources.append(self.networks.monitor.add_metrics)
         self.port = ReplicationPort(config, self.tasks)
 

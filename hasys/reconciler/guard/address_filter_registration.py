@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 import anyio
 
 from hasys.api.schema.adoption_records import must_filter_addresses, was_adopted_with
-from hasys.api.schema.virtual_ip_interfaces import interface_on
+from hasys.api.schema.virtual_ip_interfaces import interface_on, list_monitored_interfaces
 from hasys.config import NodeConfig
 from hasys.config.replacement_request import Replacement
 from hasys.guard.fence_plan_entries import Address, AnyAddress
@@ -121,10 +121,11 @@ class NetworkWatcher:
         on_bgp_change: Callable[[], None] = lambda: None,
     ) -> None:
         self._name, self._config = config.name, config
-        self._replacement: Replacement | None = None
         self._cache = cache
-        self._registrar = registrar
-        self._spec_version: int | None = None
+        self._registrar, self._addresses = registrar, addresses
+        self.is_arbiter: Callable[[], bool] = lambda: False
+        self._uplinks: frozenset[str] = frozenset()
+        self._inputs: object = None
         self._targets = MonitoredNetworks(frozenset())
         self._guard = guard
         self._on_bgp_change = on_bgp_change
@@ -150,6 +151,20 @@ class NetworkWatcher:
         if self._interface_faults is not None and self.bgp.faults is not None:
             await self._guard.set_network_faults(self._interface_faults + self.bgp.faults)
 
+    def list_uplinks(self) -> frozenset[str]:
+        """Return the interfaces of the default routes, or else all that have an address.
+
+        The last result outlasts a lost link, with which a network manager removes the routes and addresses.
+        """
+        interfaces = frozenset(self._addresses.unmanaged_address_interfaces().values()) - {"lo"}
+        self._uplinks = frozenset(filter(self.monitor.gateways, interfaces)) or self._uplinks or interfaces
+        return self._uplinks
+
+    def _lacks_addresses(self) -> bool:
+        """Return whether a group has no virtual IP here, so that only the node's uplinks show its isolation."""
+        resources = map(self._cache.resources, self._cache.groups)
+        return not all(list_monitored_interfaces(members.values(), self._name) for members in resources)
+
     def targets(self) -> MonitoredNetworks | None:
         """Return the interfaces, addresses and peers to monitor.
 
@@ -159,15 +174,16 @@ class NetworkWatcher:
         if not self._cache.synced:
             return None
         replacement = Replacement.read(self._config) if self._config.policy else None
-        if (self._spec_version, self._replacement) != (self._cache.spec_version, replacement):
-            self._spec_version, self._replacement = self._cache.spec_version, replacement
+        uplinks = self.list_uplinks() if self.is_arbiter() else frozenset()
+        if self._inputs != (inputs := (self._cache.spec_version, replacement, uplinks)):
+            self._inputs = inputs
             filtered = self._registrar.candidate_group_addresses()
             self.bgp.set_versions(self._registrar.bgp_ip_versions())
             peers = {name: tuple(node.spec.addresses) for name, node in self._cache.nodes.items() if name != self._name}
             if replacement is not None:  # Probes of the lost machine would make the groups move to the new one.
                 peers[replacement.peer.name] = replacement.peer.addresses
             self._targets = MonitoredNetworks(
-                frozenset(address.interface for address in filtered),
+                frozenset(address.interface for address in filtered) | (uplinks if self._lacks_addresses() else set()),
                 frozenset(address.address for address in filtered),
                 peers,
             )

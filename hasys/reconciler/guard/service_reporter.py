@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Set
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -14,7 +14,7 @@ from hasys.api.schema.virtual_ip_interfaces import list_monitored_interfaces
 from hasys.config import TAKEOVER_POLICIES
 from hasys.guard.service_report import ServiceReport
 from hasys.model.farm_names import farm_of, is_instance
-from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault, bgp_interface
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
 
@@ -27,26 +27,35 @@ INTERVAL_SECONDS = 1.0
 YIELD_SECONDS = 60.0
 """How long the writes of an isolated group wait for a yield. It outlasts ``PORT_SECONDS`` after a short outage."""
 PORT_SECONDS = 30.0
-"""How long a node accepts no group once its link is back. If a switch has rebooted, the Active's link follows."""
+"""How long a node accepts no group once its network is back. If a switch has rebooted, the Active's port follows."""
 
 
 class Isolation:
-    """Recognizes that no client can reach a group on this node, because the cables are unplugged.
+    """Recognizes that a group on this node is cut off from its clients.
 
     A shared disk keeps the locks of ``arbiter`` valid, so the peer takes over only if this node yields (decision 0074).
-    ``get_faults`` returns this node's network faults under that policy, and none under the others.
+    ``get_faults`` returns this node's network faults under that policy, and none under the others. A group without a
+    virtual IP is judged by the interfaces that ``get_uplinks`` returns.
     """
 
-    def __init__(self, node: str, cache: ObjectCache, get_faults: Callable[[], Collection[InterfaceFault]]) -> None:
-        self._node, self._cache, self._get_faults = node, cache, get_faults
+    def __init__(
+        self,
+        node: str,
+        cache: ObjectCache,
+        get_faults: Callable[[], Collection[InterfaceFault]],
+        get_uplinks: Callable[[], Set[str]],
+    ) -> None:
+        self._node, self._cache = node, cache
+        self._get_faults, self._get_uplinks = get_faults, get_uplinks
         self._since: dict[str, float] = {}
         self._last_isolated: dict[str, float] = {}
         self.is_shutting_down: Callable[[], bool] = lambda: False
 
-    def describe(self, group: str) -> str:
-        """Return why no address of the group has a link on this node, or ""."""
-        interfaces = self._list_interfaces(group) if self._get_faults() else set()
-        lost = {f.interface: f.text for f in self._get_faults() if f.fault is FaultLevel.LINK}
+    def observe(self, group: str) -> str:
+        """Return why the group is cut off on all its interfaces, or "", and remember when it was."""
+        needs_gateway = self._get_network(group).gateway == pb.GroupNetwork.Check
+        lost = {f.interface: f.text for f in self._get_faults() if _is_cut_off(f, needs_gateway=needs_gateway)}
+        interfaces = self._list_interfaces(group) if lost else set()
         if interfaces and interfaces <= lost.keys():
             self._last_isolated[group] = anyio.current_time()
             self._since.setdefault(group, anyio.current_time())
@@ -55,10 +64,10 @@ class Isolation:
         return ""
 
     def has_fault(self, group: str) -> bool:
-        """Return whether this node must not accept the group. A silent peer alone may just be unplugged."""
+        """Return whether this node must not accept the group."""
         if group in self._last_isolated and anyio.current_time() < self._last_isolated[group] + PORT_SECONDS:
             return True
-        faulty = {f.interface for f in self._get_faults() if f.fault is not FaultLevel.SILENT or f.gateway}
+        faulty = {fault.interface for fault in self._get_faults() if not fault.is_only_peer_silent}
         return bool(faulty and faulty & self._list_interfaces(group))
 
     def awaits_yield(self, group: str) -> bool:
@@ -66,17 +75,24 @@ class Isolation:
         groups = self._cache.groups
         if not (self._get_faults() or self._since) or self.is_shutting_down():
             return False
-        return any(
-            _fails_over(groups[name])
-            and self.describe(name)
-            and anyio.current_time() < self._since[name] + YIELD_SECONDS
-            for name in _list_companions(group, groups)
-        )
+        movable = (name for name in _list_companions(group, groups) if _fails_over(groups[name]))
+        isolated = [name for name in movable if self.observe(name)]
+        return any(anyio.current_time() < self._since[name] + YIELD_SECONDS for name in isolated)
 
-    def _list_interfaces(self, group: str) -> set[str]:
-        if self._cache.groups.get(group, pb.Group()).spec.network.lost == pb.GroupNetwork.Never:
+    def _get_network(self, group: str) -> pb.GroupNetwork:
+        return self._cache.groups.get(group, pb.Group()).spec.network
+
+    def _list_interfaces(self, group: str) -> Set[str]:
+        if self._get_network(group).lost == pb.GroupNetwork.Never:
             return set()
-        return list_monitored_interfaces(self._cache.resources(group).values(), self._node)
+        return list_monitored_interfaces(self._cache.resources(group).values(), self._node) or self._get_uplinks()
+
+
+def _is_cut_off(fault: InterfaceFault, *, needs_gateway: bool) -> bool:
+    """Return whether the fault shows that the group's clients cannot reach this node through the interface."""
+    if fault.interface in map(bgp_interface, (4, 6)):
+        return needs_gateway and fault.fault is FaultLevel.GATEWAY
+    return fault.fault is FaultLevel.LINK or (needs_gateway and fault.fault is FaultLevel.SILENT and fault.gateway)
 
 
 class ServiceReporter:
@@ -104,7 +120,7 @@ class ServiceReporter:
     def build_report(self) -> ServiceReport:
         agent, groups = self._agent, self._agent.cache.groups
         causes = {
-            name: reconciler.failure or agent.monitors.describe_failover_demand(name) or agent.isolation.describe(name)
+            name: reconciler.failure or agent.monitors.describe_failover_demand(name) or agent.isolation.observe(name)
             for name, reconciler in agent.groups.items()
             if name in groups
         }
