@@ -94,7 +94,7 @@ class Gateway:
         self._counts, self._on_effects = counts, on_effects
         self._timer: Timer | None = None
         self._timer_at = self._retry_write_at = 0.0
-        self._echoes_seen_at = self._peer_echoes_seen_at = self._started_at = loop.now()
+        self._echoes_seen_at = self._peer_echoes_seen_at = self._peer_missed_at = self._started_at = loop.now()
         self._forwarded_count, self._forwarded_at = 0, loop.now()
         self._is_filtered = False
         """Whether the router returns echoes but does not forward the peer's heartbeats, which violates assumption G."""
@@ -174,7 +174,8 @@ class Gateway:
                 router=router,
                 node=peer,
             )
-        if lease.peer is None or now - self._echoes_seen_at < PROBLEM_DELAY_TTLS * lease.ttl:
+        # Echoes count only with the peer, so they resume some heartbeats after its return.
+        if lease.peer is None or now - max(self._echoes_seen_at, self._peer_missed_at) < PROBLEM_DELAY_TTLS * lease.ttl:
             if now - self._peer_echoes_seen_at > PROBLEM_DELAY_TTLS * lease.ttl:
                 return msg("gateway.peer_without_echoes", "{node} receives no echoes from the router", node=peer)
             return self._loss_problem() or self._capacity_problem() or self._arming_problem(now)
@@ -274,6 +275,8 @@ class Gateway:
         peer = lease.peer if lease.is_peer_heard(now) else None
         if lease.has_echoes(now):
             self._echoes_seen_at = now
+        if peer is None:
+            self._peer_missed_at = now
         if peer is None or peer.has_echoes:
             self._peer_echoes_seen_at = now
         if forwarded_count != self._forwarded_count:

@@ -67,6 +67,19 @@ def test_full_disk_is_reported_and_leaves_the_decision_to_the_store(pair):
     assert not pair.guard.health().message
 
 
+def test_router_is_not_blamed_while_the_peer_leaves_or_returns(pair):
+    """Echoes count only with the peer, so they are missing at first."""
+    messages = set()
+    pair.can_send = pair.is_peer_up = False
+    for step in range(round(5 * TIMING.ttl / 0.02)):
+        pair.is_peer_up = step * 0.02 > 4 * TIMING.ttl
+        pair.advance_without_leader(0.02)
+        messages.add(pair.guard.health().message)
+    assert not any("router" in message for message in messages)
+    pair.advance_without_leader(3 * TIMING.ttl)
+    assert "router" in pair.guard.health().message
+
+
 def test_no_echo_follows_a_heartbeat_that_could_not_be_sent(pair):
     pair.can_send, echoes = False, pair.echoes
     pair.advance_without_leader(4 * TIMING.ttl)
