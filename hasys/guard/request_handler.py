@@ -254,6 +254,7 @@ class RequestHandler:
             **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),
             **({"gateway": guard.gateway.to_json()} if guard.gateway is not None else {}),
             "fault": guard.step_aside.fault.describe(parts.node),
+            "unaffected": guard.step_aside.list_unaffected_groups(),
             "peer_fault": guard.takeover.describe_peer_fault(now),
             "silence": round(guard.takeover.measure_silence(now), 3),
             "outage": round(guard.takeover.measure_outage(now), 3),

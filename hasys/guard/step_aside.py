@@ -61,6 +61,14 @@ class StepAside:
         }
         self.fault = next((fault for fault, is_present in symptoms.items() if is_present), NodeFault.NONE)
 
+    def list_unaffected_groups(self) -> list[str]:
+        """Return the groups that run here and that the fault does not concern, because it is that of another group."""
+        return (
+            sorted(self._deps.holder.held_groups().keys() - self.causes.keys())
+            if self.fault is NodeFault.SERVICE
+            else []
+        )
+
     def yield_groups(self, policy: GatewayRights | ArbiterLocks, now: float) -> list[Effect]:
         """Announce this node's condition, and fence the broken groups that the peer accepts."""
         yields = policy.yields

@@ -42,7 +42,8 @@ def explain_fault(node: str, group: str, guard_status: GuardStatus, *, is_here: 
             node=node,
         )
     write_error = gateway.get("write_error", "")
-    return join_texts("; ", filter(None, (guard_status.get("fault"), write_error)))
+    fault = "" if group in guard_status.get("unaffected", ()) else guard_status.get("fault")
+    return join_texts("; ", filter(None, (fault, write_error)))
 
 
 def explain_gateway_wait(node: str, group: str, guard_status: GuardStatus) -> str:

@@ -21,6 +21,7 @@ from hasys.lease.wire import Grant, encode
 from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.node_fault import NodeFault
 from hasys.node.recovery import lone_node
+from hasys.observation.explanations import explain_fault
 from tests.support.guard.fakes import KEY, TIMING, FakeFileWriter, GuardHarness
 from tests.support.guard.gateway_pair import Pair
 
@@ -96,6 +97,14 @@ def test_failed_group_moves_unless_it_is_stopped_or_its_companion_cannot(pair, t
     report.write(tmp_path)
     pair.report = ServiceReport.read(tmp_path)
     assert pair.yielded_after(5) == yielded
+
+
+def test_failed_group_is_no_fault_of_the_other_groups(pair):
+    pair.report = ServiceReport(FAILED_WEB)
+    pair.advance(2, web=(1, 1), db=(1, 1))
+    step_aside = pair.guard.step_aside
+    status = {"fault": step_aside.fault.describe("n1"), "unaffected": step_aside.list_unaffected_groups()}
+    assert [bool(explain_fault("n1", group, status, is_here=True)) for group in ("web", "db")] == [True, False]
 
 
 @pytest.mark.parametrize("is_hung", [False, True])
