@@ -333,7 +333,8 @@ def apply_change_without_store(record: CopySet, change: Change, node: str, epoch
             raise Refused(
                 msg(
                     "in_sync_set.not_last_primary",
-                    "{node} was not the last primary; it can start once both nodes reach each other",
+                    "{node} was not the last primary; start or reconnect the other node, or make sure that it is "
+                    "powered off and run 'hasys recover' on {node}",
                     node=node,
                 )
             )

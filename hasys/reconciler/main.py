@@ -30,6 +30,7 @@ from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
+from hasys.model.farm_names import farm_of
 from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.cluster.damage_events import DamageWatcher
@@ -190,6 +191,7 @@ class Agent(Components):
             connection_holds=self._connection_holds,
             has_leader=lambda: self.guard.leader_uptime() > 0,
             is_shutting_down=lambda: self._shutdown.has_begun,
+            is_serving=lambda group: any(r.is_serving and farm_of(name) == group for name, r in self.groups.items()),
             record_state=self._record_group_state,
             cleaner=cleaner,
             create_driver=drivers.create,
@@ -206,6 +208,10 @@ class Agent(Components):
         elif name in self.context.local_stops:
             stop_cause = msg("agent.stopped_locally", "an operator stopped it on {node}", node=self.node)
         self.history.on_state(name, state, failure=self.groups[name].describe_failure(), stop_cause=stop_cause)
+        if state is GroupState.SERVING and not self.guard.has_leader:
+            for other, group in self.cache.groups.items():
+                if group.status.waits or group.status.placement_wait:
+                    self.queue.wake(other)
         return group_state_files.write(self.config.run_dir, name, state)
 
     async def _execute_operations(self) -> None:

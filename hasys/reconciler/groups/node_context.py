@@ -46,8 +46,17 @@ class NodeContext:
     """The groups and farms that were stopped without a leader. See :mod:`hasys.reconciler.groups.local_stops`."""
     is_shutting_down: Callable[[], bool] = lambda: False
     """See :class:`hasys.reconciler.groups.local_shutdown.LocalShutdown`."""
+    is_serving: Callable[[str], bool] = lambda group: False
+    """Returns whether a group, or an instance of a farm, serves on this node."""
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""
+
+    def is_wait_outdated(self, name: str) -> bool:
+        """Return whether the groups that a group waits for all serve here, and no leader is there to record that."""
+        spec = self.cache.groups.get(name, pb.Group()).spec
+        awaited = {*spec.needs, spec.placement.with_group} - {""}
+        may_await_a_stop = any(group.spec.placement.apart_from for group in self.cache.groups.values())
+        return not (self.has_leader() or may_await_a_stop) and bool(awaited) and all(map(self.is_serving, awaited))
 
     def get_stop_timeout(self, group: str) -> float:
         return duration_field_seconds(self.cache.groups.get(group, pb.Group()).spec.failover, "stop_timeout")

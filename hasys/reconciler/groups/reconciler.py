@@ -199,6 +199,10 @@ class GroupReconciler:
         return self._has_reconciled and should_stop and not is_present
 
     @property
+    def is_serving(self) -> bool:
+        return self._state is GroupState.SERVING
+
+    @property
     def failure(self) -> str:
         """Describes a vital resource that has failed, including during a retry, or is ""."""
         is_supervised = self._context.get_supervision(self.name) is Supervision.NORMAL
@@ -521,7 +525,8 @@ class GroupReconciler:
         self._retry_failed_resources(desired)
         delay: float | None = None
         if desired.should_run and not self._is_restarting:
-            delay = await self._start_ready_resources(is_waiting=desired.is_waiting)
+            is_waiting = desired.is_waiting and not self._context.is_wait_outdated(self.name)
+            delay = await self._start_ready_resources(is_waiting=is_waiting)
         else:
             await self._farm_readiness.mark_not_ready()
             self._stop_next_resources(force=False)

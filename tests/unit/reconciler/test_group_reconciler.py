@@ -762,6 +762,26 @@ async def test_waiting_for_other_group_blocks_start_but_stops_nothing(tmp_path: 
         assert agent.running == {"app"}
 
 
+@pytest.mark.parametrize("rule", ["needs", "withGroup"])
+async def test_wait_ends_without_a_leader_once_the_other_group_serves_here(tmp_path: Path, rule: str) -> None:
+    async with running_agent(tmp_path) as agent:
+        waiting, serving, leaders = group(), set(), []
+        if rule == "needs":
+            waiting.spec.needs.append("db")
+            waiting.status.waits = "db"
+        else:
+            waiting.spec.placement.with_group, waiting.status.placement_wait = "db", "waiting for db to stop on n2"
+        agent.context = replace(agent.context, has_leader=lambda: bool(leaders), is_serving=serving.__contains__)
+        agent.permit("web", 1)
+        for has_leader, is_serving, running in [(False, False, set()), (True, True, set()), (False, True, {"app"})]:
+            leaders[:] = ["n2"] * has_leader
+            serving.update(["db"] * is_serving)
+            agent.put(waiting, app())
+            agent.context.wake("web")
+            await settle(5)
+            assert agent.running == running
+
+
 async def test_status_from_before_node_restart_is_corrected_immediately(tmp_path: Path) -> None:
     async with running_agent(tmp_path) as agent:
         stale = app()
