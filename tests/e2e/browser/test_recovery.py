@@ -23,6 +23,7 @@ from tests.proofs import proves
 from tests.support.databases.restore import backed_up_database
 from tests.support.lab.environment import PORT, VIP, WEB_SERVER, lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.lab.pair import GatewayCluster
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 from tests.support.lab.replicated_directory import directory_workload
 from tests.support.lab.site_operations import all_follow_dr1, start_two_sites
@@ -38,6 +39,7 @@ RIGHTS = pytest.mark.parametrize(("ceiling", "language"), [("admin", "en"), ("op
 def test_group_is_rescued_after_the_manager_restarted_during_the_outage(
     start_user: StartUser, ceiling: str, language: str
 ) -> None:
+    """The cluster has a witness, because the survivor of a pair takes over without a rescue."""
     with directory_workload() as shop:
         cluster, active = shop.cluster, shop.wait_in_sync()
         user, survivor = start_user(cluster, ceiling, language), OTHER[active]
@@ -61,6 +63,7 @@ def test_group_is_rescued_after_the_manager_restarted_during_the_outage(
 
 @RIGHTS
 def test_recover_button_shows_the_plan_and_carries_it_out(start_user: StartUser, ceiling: str, language: str) -> None:
+    """The cluster has a witness, because the survivor of a pair takes over before anybody can click."""
     with directory_workload() as shop:
         cluster, active = shop.cluster, shop.wait_in_sync()
         user, survivor = start_user(cluster, ceiling, language), OTHER[active]
@@ -81,6 +84,7 @@ def test_recover_button_shows_the_plan_and_carries_it_out(start_user: StartUser,
 
 
 def test_group_is_rescued_after_the_surviving_node_rebooted(start_user: StartUser) -> None:
+    """The cluster has a witness, because the rescue is that of one of three voters."""
     with directory_workload() as shop:
         cluster, active = shop.cluster, shop.wait_in_sync()
         user, survivor = start_user(cluster, "admin", "en"), OTHER[active]
@@ -101,6 +105,7 @@ def test_group_is_rescued_after_the_surviving_node_rebooted(start_user: StartUse
 def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_downloaded(
     start_user: StartUser, ceiling: str, language: str
 ) -> None:
+    """The cluster has a witness, because the page offers a forced failover only with a leader."""
     with directory_workload() as shop:
         cluster, active = shop.cluster, shop.wait_in_sync()
         user, stale = start_user(cluster, ceiling, language), OTHER[active]
@@ -155,6 +160,7 @@ def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_dow
 def test_partition_is_resolved_and_a_lost_node_is_confirmed_as_off(
     start_user: StartUser, ceiling: str, language: str
 ) -> None:
+    """The cluster has a witness, because these actions need a leader while a node is cut off or lost."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
@@ -179,7 +185,7 @@ def test_partition_is_resolved_and_a_lost_node_is_confirmed_as_off(
 
 @pytest.mark.skipif(not database.version(), reason="needs Debian's PostgreSQL")
 def test_database_is_backed_up_restored_and_rebuilt(start_user: StartUser) -> None:
-    with backed_up_database("--full-every", "0s") as db:
+    with backed_up_database("--full-every", "0s", create_cluster=GatewayCluster) as db:
         user = start_user(db.cluster, "admin", "en")
         user.log_in("/clusters/demo/groups/db/backups")
         button(user.page, "en", "repair.backup").click()
@@ -209,6 +215,7 @@ def test_database_is_backed_up_restored_and_rebuilt(start_user: StartUser) -> No
 
 @RIGHTS
 def test_remote_site_takes_over_and_the_cluster_moves_back(start_user: StartUser, ceiling: str, language: str) -> None:
+    """The cluster is not the pair, because a takeover needs a second site."""
     with lab_or_skip() as lab:
         cluster = start_two_sites(lab)
         user = start_user(cluster, ceiling, language)
