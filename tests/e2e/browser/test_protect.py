@@ -27,6 +27,7 @@ from tests.e2e.browser.protecting import click, finish_task
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.lab.pair import GatewayCluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
 
@@ -60,13 +61,13 @@ setsid -f sh -c 'echo paid; echo draft >&2; for i in $(seq 400); do touch /srv/*
 
 @pytest.fixture
 def servers() -> Iterator[Cluster]:
-    """Yield a cluster whose machines run systemd."""
+    """Yield the README's pair, on machines that run systemd."""
     with lab_or_skip() as lab:
-        cluster = Cluster(lab)
+        cluster = GatewayCluster(lab)
         lab.record.data.chmod(0o711)
         with skip_without_systemd():
             booted.start(cluster, whole=True)
-        cluster.wait_ready()
+        cluster.wait_ready(90)
         yield cluster
 
 
