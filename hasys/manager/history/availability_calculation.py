@@ -147,7 +147,10 @@ def _overlay_observed_period(intervals: Sequence[ServingInterval], period: Group
         is_restart = interval.reported == INTERRUPTED and interval.begin >= period.begin
         is_last_sample = serving is False and interval.begin > max(period.begin, period.end - _SAMPLE_MICROS)
         is_remainder = is_last_sample and result and result[-1].planned
-        if begin < end and not is_remainder and ((serving and not is_restart) or interval.serving is not False):
+        begins_later = period.begin > interval.begin + _SAMPLE_MICROS
+        is_lost_in_restart = serving is False and begins_later and _is_requested_restart(interval)
+        overrides = (serving and not is_restart) or interval.serving is not False or is_lost_in_restart
+        if begin < end and not is_remainder and overrides:
             parts = [
                 replace(interval, end=begin),
                 ServingInterval(begin, end, serving, period.cause),
@@ -163,6 +166,10 @@ def _overlay_observed_period(intervals: Sequence[ServingInterval], period: Group
             else:
                 result.append(part)
     return result
+
+
+def _is_requested_restart(interval: ServingInterval) -> bool:
+    return interval.reported == INTERRUPTED and interval.planned
 
 
 def _is_unplanned_downtime(interval: ServingInterval) -> bool:
@@ -219,6 +226,8 @@ def _intervals_from_events(
             is_within_detection = timeline is not None and timeline.start_ns // 1000 <= current.begin
             if current.reported == INTERRUPTED and event.reason == "FailoverStarted" and is_within_detection:
                 current = replace(result.pop(), end=segment.end)  # The Active was cut off, and has frozen the group.
+            if _is_requested_restart(current) and event.reason != "MoveStarted" and not _is_user_action(event):
+                switch(time, serving=False, cause=get_prose(event, "cause"), reported=reported)
             if current.serving and timeline is not None and (downtime := outage_range(timeline)) is not None:
                 is_planned = not is_caused_by_failure(timeline) and (timeline.kind == "move" or _is_user_action(event))
                 switch(

@@ -6,6 +6,7 @@ import pytest
 
 from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability
 from hasys.manager.history.event_store import TimeSpan
+from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
 from hasys.v1 import objects_pb2 as pb
 from tests.support.manager.event_builders import T0, event
 
@@ -226,3 +227,14 @@ def test_availability_handles_many_restarts_in_reasonable_time() -> None:
             web_event("GroupRunning", number * 2 + 1, number),
         ]
     assert len(availability(events).interruptions) == 1498
+
+
+@pytest.mark.parametrize("is_taken_over", [True, False])
+def test_loss_of_the_active_during_a_requested_restart_is_unplanned(is_taken_over: bool) -> None:
+    restart = web_event("GroupInterrupted", 100, actor="agent/n1")
+    restart.MergeFrom(pb.Event(id="restart", requested=True))
+    takeover = [web_event("FailoverStarted", 110, 2, node="n2", cause="n1 is lost")] * is_taken_over
+    observed = [GroupStatePeriod(micros(110), micros(400), GroupState.DOWN, "n1 is lost")] * (not is_taken_over)
+    events = [*RUNNING, restart, *takeover, web_event("GroupRunning", 400, 2, node="n2")]
+    record = compute_availability(events, TimeSpan(micros(0), micros(HOUR)), observed=observed)
+    assert summarize(record) == [(100, 10, "", True), (110, 290, "n1 is lost", False)]
