@@ -184,6 +184,8 @@ class TwoNodeTakeover:
         if holder.policy == MAJORITY:
             return {}
         starts = self._estimate_starts_alone(now, silence) if is_silent else self._estimate_yielded_starts(now)
+        if is_silent or holder.answered_at == _DISTANT_PAST:  # After a boot, the silence is short at first.
+            starts |= self._estimate_resumptions(now)
         excluded = {*self.suppressed, *holder.contested, *holder.stopped}
         return {
             group: max(0.0, seconds)
@@ -193,7 +195,6 @@ class TwoNodeTakeover:
 
     def _estimate_starts_alone(self, now: float, silence: float) -> dict[str, float]:
         holder = self._holder
-        until_isolated = holder.isolation_timeout - holder.measure_isolation(now)
         if self._gateway is not None:
             lease = self._gateway.lease
             until_takeover = SILENCE_TTLS * lease.ttl - silence if lease.has_echoes(now) else _DISTANT_PAST
@@ -202,7 +203,12 @@ class TwoNodeTakeover:
             if self._locks is not None:  # The claim is made only then, and must outlast the peer's lock.
                 until_takeover += holder.claim_table.lifetime + holder.ttl
         wanted = {*(self.ready_groups(now) or ()), *holder.locks.claims} & self.standbys.keys()
-        starts = {group: until_takeover + self.standbys[group].outlives for group in wanted}
+        return {group: until_takeover + self.standbys[group].outlives for group in wanted}
+
+    def _estimate_resumptions(self, now: float) -> dict[str, float]:
+        """Return the seconds until each group starts again by its ownership token."""
+        holder, starts = self._holder, {}
+        until_isolated = holder.isolation_timeout - holder.measure_isolation(now)
         needs_lock = holder.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK)
         for group in holder.idle_groups_with_token():
             may_resume = not needs_lock or group in holder.locks.claims

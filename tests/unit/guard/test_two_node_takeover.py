@@ -100,6 +100,12 @@ def test_takeover_from_a_peer_that_yields_is_announced_and_dated_from_its_fault(
     assert takeover.measure_outage(now) == pytest.approx(now - began, abs=TIMING.ttl)
 
 
+def test_start_after_a_boot_is_announced_from_the_first_moment() -> None:
+    harness = TokenHarness({"web": 1}, policy="safe")
+    harness.guard.start()
+    assert harness.guard.takeover.estimate_starts(harness.loop.time).keys() == {"web"}
+
+
 def test_standby_is_ready_only_after_it_has_met_a_leader(standby: TokenHarness) -> None:
     assert standby.guard.takeover.ready_groups(standby.loop.time) == ("web",)
     booted = TokenHarness({}, policy="alone-allowed")
