@@ -60,6 +60,9 @@ class ObservedGroups:
             self._describe_held(view, is_permitted=is_permitted)
         elif seconds is not None:
             self._describe_pending_start(view, seconds)
+        elif (group := self._machine.group(name)) is not None and all(entry.name != node for entry in group.spec.nodes):
+            if not any(entry.name in self._responding for entry in group.spec.nodes):  # No recovery can start it.
+                view.nodes.update({entry.name: NodeState.LOST for entry in group.spec.nodes})
         else:
             _prepend_reason(view, explain_gateway_wait(node, name, self._guard))
         if is_permitted and (peer_fault := self._guard.get("peer_fault")):  # It does not impair the group here.

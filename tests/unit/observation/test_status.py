@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from hasys.api.schema.service_state import needs_recovery
 from hasys.observation.reader import NodeObservation
 from hasys.observation.status import add_observation
 from hasys.v1 import api_pb2 as api
@@ -28,13 +29,13 @@ def event(reason: str, kind: str, name: str, at: int, duration: int = 0) -> pb.E
     return pb.Event(reason=reason, node="n1", epoch=2, **fields)
 
 
-def observe(guard: dict[str, Any], phase: str = "", *, is_failed: bool = False) -> api.StatusResponse:
+def observe(guard: dict[str, Any], phase: str = "", *, is_failed=False, nodes=("n1", "n2")) -> api.StatusResponse:
     """Return the status on n1, whose store has no groups, as after a boot. The lost n2 was the Active."""
     member = {"group": "web", "name": "app"}
     assigned = {"phase": phase, "assignment": {"node": "n2", "epoch": 1}}
     agent = store_pb2.Observation(figures={"seen": 5})
     agent.objects.add(
-        group={"metadata": {"name": "web"}, "spec": {"nodes": [{"name": "n1"}, {"name": "n2"}]}, "status": assigned}
+        group={"metadata": {"name": "web"}, "spec": {"nodes": [{"name": name} for name in nodes]}, "status": assigned}
     )
     agent.objects.add(application={"metadata": member, "status": {"node": "n1", "state": phase}})
     result = {"n1": {"state": "Failed", "epoch": 2}}
@@ -91,6 +92,11 @@ def test_each_state_has_its_phase_and_advises_only_what_is_needed(guard, local_p
     (group,) = observe(guard, local_phase, is_failed=local_phase == "Failed").groups
     assert (group.phase, group.typed_reason.kind) == (phase, kind)
     assert ("hasys recover" in group.reason, "--force" in group.reason) == (kind == "NotHeld", kind == "WritesBlocked")
+
+
+def test_no_recovery_is_advised_for_a_group_that_runs_only_on_the_lost_node() -> None:
+    status = observe({"gateway": GATEWAY}, nodes=["n2"])
+    assert ("hasys recover" in status.groups[0].reason, needs_recovery(status.groups[0], status)) == (False, False)
 
 
 def test_node_that_is_cut_off_is_not_ready() -> None:
