@@ -31,7 +31,7 @@ def test_report_lists_failures_with_their_companions_and_the_groups_that_could_s
         roles=SimpleNamespace(problems={}),
         held_groups=set(),
         isolation=SimpleNamespace(
-            describe=lambda name: "no carrier" * (name == "unplugged"), has_fault="unsteady".__eq__
+            observe=lambda name: "no carrier" * (name == "unplugged"), has_fault="unsteady".__eq__
         ),
     )
     report = ServiceReporter(agent, ()).build_report()
