@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from hasys.api.schema.errors import Fault
-from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.kinds import RESOURCES, ref_of
 from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
 from hasys.model import cluster_level
@@ -83,14 +83,14 @@ def check_two_node_replication(
             yield Fault(ref_of(obj), "spec.placement.apartFrom", _APART_NEEDS_LEADER)
         elif policy == _GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
             yield Fault(ref_of(obj), "kind", _DISK_NEEDS_ARBITER)
-        elif policy == _ARBITER and obj.HasField("replicated_volume") and view.get(ref_of(obj)) is None:
+        elif policy == _ARBITER and _needs_leader_to_move(obj) and view.get(ref_of(obj)) is None:
             yield from check_volume_networks([obj], view)
         elif policy == _SAFE and _may_start_replica(obj) and not _may_start_replica(view.get(ref_of(obj))):
             # A stored one must not block its own correction, an undo, or the removal of a failed third voter.
             yield from check_replica_commands([obj])
 
 
-def check_volume_networks(volumes: Iterable[pb.Object], view: StateReader) -> Iterator[Fault]:
+def check_volume_networks(objects: Iterable[pb.Object], view: StateReader) -> Iterator[Fault]:
     """Yield a fault for each DRBD volume that one unplugged cable could leave down under the policy arbiter.
 
     The Active may keep its lock, and only a leader can move the volume.
@@ -101,7 +101,12 @@ def check_volume_networks(volumes: Iterable[pb.Object], view: StateReader) -> It
             "with policy arbiter and a single network, an Active whose cable fails could not pass a DRBD volume on: "
             "use a ReplicatedDirectory, a witness, or a cluster whose nodes have addresses in two networks",
         )
-        yield from (Fault(ref_of(obj), "kind", message) for obj in volumes)
+        yield from (Fault(ref_of(obj), "kind", message) for obj in filter(_needs_leader_to_move, objects))
+
+
+def _needs_leader_to_move(obj: pb.Object) -> bool:
+    kind = RESOURCES.get(ref_of(obj).kind)
+    return kind is not None and kind.handover_needs_leader
 
 
 def check_replica_commands(objects: Iterable[pb.Object]) -> Iterator[Fault]:

@@ -28,6 +28,7 @@ from hasys.model.errors import CodedRefusal, ConfigRefused, Refused
 from hasys.model.message_codes import Code
 from hasys.store import cluster_policy, last_node
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import objects_pb2 as pb
 
 
 class PolicyChangePlanner:
@@ -155,7 +156,7 @@ class PolicyChangePlanner:
             raise Invalid((), str(e)) from None
         self._check_objects(mode.policy)
         if mode.policy == ARBITER != self.record.mode.policy:
-            for fault in check_volume_networks(self._machine.list("ReplicatedVolume"), self._machine):
+            for fault in check_volume_networks(self._list_objects(), self._machine):
                 raise CodedRefusal(concat(str(fault.ref), ": ", fault.message), Code.DATA_NEEDS_THIRD_VOTER)
         return replace(mode, ttl=self._choose_ttl(mode.policy))
 
@@ -172,8 +173,11 @@ class PolicyChangePlanner:
             return present.ttl
         return ttl_for_mode(cluster.spec, self._config.initial_cluster_timing())
 
+    def _list_objects(self) -> list[pb.Object]:
+        return [obj for kind in ("Group", *RESOURCES) for obj in self._machine.list(kind)]
+
     def _check_objects(self, policy: str) -> None:
-        objects = [obj for kind in ("Group", *RESOURCES) for obj in self._machine.list(kind)]
+        objects = self._list_objects()
         for fault in check_two_node_replication(objects, self._machine, policy, self._machine.cluster_level):
             raise CodedRefusal(concat(str(fault.ref), ": ", fault.message), Code.DATA_NEEDS_THIRD_VOTER)
 
