@@ -151,11 +151,9 @@ def _overlay_observed_period(intervals: Sequence[ServingInterval], period: Group
         is_lost_in_restart = serving is False and begins_later and _is_requested_restart(interval)
         overrides = (serving and not is_restart) or interval.serving is not False or is_lost_in_restart
         if begin < end and not is_remainder and overrides:
-            parts = [
-                replace(interval, end=begin),
-                ServingInterval(begin, end, serving, period.cause),
-                replace(interval, begin=end),
-            ]
+            observed = ServingInterval(begin, end, serving, period.cause)
+            rest = replace(observed if is_lost_in_restart else interval, begin=end, end=interval.end)
+            parts = [replace(interval, end=begin), observed, rest]
         for part in parts:
             if part.duration <= 0:
                 continue

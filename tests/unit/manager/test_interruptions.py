@@ -238,3 +238,16 @@ def test_loss_of_the_active_during_a_requested_restart_is_unplanned(is_taken_ove
     events = [*RUNNING, restart, *takeover, web_event("GroupRunning", 400, 2, node="n2")]
     record = compute_availability(events, TimeSpan(micros(0), micros(HOUR)), observed=observed)
     assert summarize(record) == [(100, 10, "", True), (110, 290, "n1 is lost", False)]
+
+
+@pytest.mark.parametrize(("later", "unplanned"), [(GroupState.UP, 90), (GroupState.DOWN, 290)])
+def test_periods_after_a_loss_during_a_restart_count_as_observed(later: GroupState, unplanned: int) -> None:
+    restart = web_event("GroupInterrupted", 100, actor="agent/n1")
+    restart.MergeFrom(pb.Event(id="restart", requested=True))
+    observed = [
+        GroupStatePeriod(micros(110), micros(200), GroupState.DOWN, "n1 is lost"),
+        GroupStatePeriod(micros(200), micros(400), later),
+    ]
+    events = [*RUNNING, restart, web_event("GroupRunning", 400, 2)]
+    record = compute_availability(events, TimeSpan(micros(0), micros(HOUR)), observed=observed)
+    assert summarize(record) == [(100, 10, "", True), (110, unplanned, "n1 is lost", False)]
