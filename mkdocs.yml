@@ -177,6 +177,7 @@ nav:
       - project/CONTRIBUTING.md
       - Architecture:
           - development/architecture/README.md
+          - development/architecture/holding.md
           - development/architecture/apply.md
           - development/architecture/power-loss.md
           - development/architecture/replicated-write.md
