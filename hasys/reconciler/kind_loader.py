@@ -29,8 +29,8 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 LATE_PACKAGES = (
-    "adoption", "api.schema", "backup", "comparison", "config.state", "directories", "drill", "importing", "linux",
-    "model", "monitors", "ocf", "reconciler", "resources", "restore", "util",
+    "adoption", "api.schema", "backup", "comparison", "config.state", "conversion", "directories", "drill", "importing",
+    "linux", "model", "monitors", "ocf", "reconciler", "resources", "restore", "util",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from hasys.api.schema import field_rules
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
 from hasys.api.schema.node_steps import group_steps
-from hasys.api.schema.resource_claims import StateReader
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.resource_claims import StateReader
 
 MAX_COMMAND_BYTES = 8 * 1024
 """The size limit of a command of ``hasys run``, which is stored in the history."""

@@ -15,7 +15,6 @@ from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.config.state.quarantine import NoSpace
 from hasys.drill.agent_messages import Outcome
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.reconciler.cluster.store_client import set_reported_prose
@@ -37,7 +36,7 @@ FIND_SNAPSHOT: ServiceKey[FindSnapshot] = ServiceKey()
 async def restore_backup(
     database: pb.PostgreSQL,
     replica: PostgresReplica,
-    record: ReplicaRecord,
+    record: pb.Copies,
     target: RecoveryTarget,
     report: pb.DrillReport,
     stack: AsyncExitStack,

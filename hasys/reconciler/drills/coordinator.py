@@ -27,7 +27,6 @@ from hasys.api.schema.kinds import kind_name, wrap
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
 from hasys.config.state import records
-from hasys.conversion.records import replica_record_of
 from hasys.directories.paths import DRILL_CLONE
 from hasys.drill import agent_messages
 from hasys.drill.agent_messages import ClonePass
@@ -374,7 +373,7 @@ class DrillCoordinator:
         target = RecoveryTarget(time, backup=drill.options.backup)
         for database in drill.restored:
             records = self._cache.groups[database.metadata.group].status.copies
-            record = replica_record_of(records.get(database.metadata.name, pb.Copies()))
+            record = records.get(database.metadata.name, pb.Copies())
             replica = await self._open_replica(database)
             async with self._extending(drill, timeout, replica.drill_restorer.create_probe()):
                 directories = await restore_backup(database, replica, record, target, drill.report, stack)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.kinds.postgresql import stanza_key
 from hasys.api.schema.node_steps import postgresql_steps
-from hasys.api.schema.postgresql_stanzas import stanza_key
 from hasys.model import cluster_level
 from hasys.model import postgresql_backup_actions as actions
 from hasys.model.coded_messages import msg

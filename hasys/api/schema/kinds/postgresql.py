@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind, RestartRole
 from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
-from hasys.api.schema.postgresql_stanzas import complete_read_only
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -65,9 +64,34 @@ def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
         )
 
 
+def stanza_key(backup: pb.PostgreSQLBackup) -> str:
+    """Return the entry of ``spec.readOnlyStanzas`` for these settings. It is stored, so its form must not change."""
+    place = backup.repository or backup.config
+    return f"{place}:{backup.stanza}" if place else backup.stanza
+
+
+def _complete_read_only(spec: pb.PostgreSQLSpec, stored: pb.PostgreSQLSpec) -> None:
+    """Fill in ``backup.readOnly`` and ``readOnlyStanzas`` of an applied spec.
+
+    Stanzas that it only reads are remembered, so that production's manifest cannot make a copy write to one.
+    """
+    # The applied list may come from another cluster, and must never stop the backups of this one.
+    stanzas = set(stored.read_only_stanzas)
+    if spec.HasField("backup"):
+        backup, key = spec.backup, stanza_key(spec.backup)
+        if not backup.HasField("read_only"):
+            backup.read_only = stored.backup.read_only or key in stanzas
+        if backup.read_only:
+            stanzas.add(key)
+        else:
+            stanzas.discard(key)
+            backup.ClearField("read_only")  # In an exported manifest, false would make a copy take the stanza over.
+    spec.read_only_stanzas[:] = sorted(stanzas)
+
+
 def _complete_spec(database: pb.PostgreSQL, stored: pb.PostgreSQL | None, level: int) -> None:
     complete_replication(database, stored, level)
-    complete_read_only(database.spec, pb.PostgreSQLSpec() if stored is None else stored.spec)
+    _complete_read_only(database.spec, pb.PostgreSQLSpec() if stored is None else stored.spec)
 
 
 def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:

@@ -18,7 +18,7 @@ import threading
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from hasys.api.schema.postgresql_stanzas import stanza_key
+from hasys.api.schema.kinds.postgresql import stanza_key
 from hasys.config.state import records
 from hasys.linux import procfs
 from hasys.resources.postgresql.atomic_file_io import write_record

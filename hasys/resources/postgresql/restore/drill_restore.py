@@ -9,7 +9,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.model.database_replica_record import ReplicaRecord
+from hasys.conversion.records import replica_record_of
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.resources.deadline import DiskProbe, ProgressProbe, probe_counter
 from hasys.resources.postgresql import config_preservation
@@ -19,6 +19,7 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore.recovery import AUTO_CONF, CurrentHistory, Recovery, recovery_paths
 from hasys.resources.postgresql.restore.staging_area import StagingArea
 from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.v1 import objects_pb2 as pb
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,8 +42,9 @@ class DrillRestorer:
         self._recovery: Recovery | None = None
 
     @asynccontextmanager
-    async def restore(self, record: ReplicaRecord, target: RecoveryTarget) -> AsyncIterator[RestoredBackup]:
+    async def restore(self, stored: pb.Copies, target: RecoveryTarget) -> AsyncIterator[RestoredBackup]:
         """Yield a backup, recovered to the target or the end of the archive. Raise ``HasysError`` or ``OSError``."""
+        record = replica_record_of(stored)
         async with self._lock:
             try:
                 await self._remove()
