@@ -5,9 +5,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.data_holders import DataHolders
 from hasys.model.placement_records import GroupRecord
 
 if TYPE_CHECKING:
@@ -56,20 +58,25 @@ class ReplicatedData(ABC):
         return False
 
     # ------------------------------------------------------------ who has the data
-    @property
     @abstractmethod
+    def _read_holders(self) -> DataHolders:
+        """Interpret the record with :mod:`hasys.model.data_holders`, as the callers outside placement do."""
+
+    @cached_property
+    def holders(self) -> DataHolders:
+        return self._read_holders()
+
+    @property
     def is_recorded(self) -> bool:
-        """Whether the record restricts where the group may run. It does not before the first start."""
+        return self.holders.is_recorded
 
     @property
-    @abstractmethod
     def last_primary(self) -> str:
-        """The node that wrote last, or "" if none is known."""
+        return self.holders.last_primary
 
     @property
-    @abstractmethod
     def current_nodes(self) -> list[str]:
-        """The nodes that are known to have the latest data."""
+        return list(self.holders.current_nodes)
 
     @property
     def proves_sync(self) -> bool:
@@ -82,7 +89,7 @@ class ReplicatedData(ABC):
         return self.is_recorded and not self.last_primary and not self.current_nodes
 
     def is_in_sync(self, node: str) -> bool:
-        return not self.is_recorded or node in self.current_nodes
+        return self.holders.is_in_sync(node)
 
     def has_caught_up(self, node: str, *, is_remote: bool) -> bool:
         """Return whether a new replica is as current as its mode of replication will make it."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView, DatabaseReplica, Group
 from hasys.model.coded_messages import concat
+from hasys.model.data_holders import DataHolders, of_replica_record
 from hasys.model.database_replica_record import UNKNOWN_SYSTEM, ReplicaRecord
 from hasys.model.drbd_status import explain_missed_writes
 from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord, ResourceState
@@ -36,17 +37,8 @@ class _RecordedReplicas:
     def _report(self, node: str) -> DatabaseReplica:
         return self.group.replicas.get(self.name, {}).get(node, _NO_REPORT)
 
-    @property
-    def is_recorded(self) -> bool:
-        return bool(self._stored.system) and self.name not in self.group.forgotten
-
-    @property
-    def last_primary(self) -> str:
-        return self._stored.primary
-
-    @property
-    def current_nodes(self) -> list[str]:
-        return [node for node in (self.last_primary, self._stored.partner if self.is_recorded else "") if node]
+    def _read_holders(self) -> DataHolders:
+        return of_replica_record(self._stored, is_orphaned=self.name in self.group.forgotten)
 
     def is_usable(self, node: str) -> bool:
         return self._report(node).state not in database_eligibility.UNUSABLE_STATES
@@ -62,7 +54,7 @@ class _RecordedReplicas:
         )
 
     def explain_unprepared(self, node: str, view: ClusterView) -> str:
-        return self.group.outdated_data_reason(node) if self.is_recorded and node not in self.current_nodes else ""
+        return "" if self._read_holders().is_in_sync(node) else self.group.outdated_data_reason(node)
 
     def forced_to(self, record: GroupRecord, node: str, view: ClusterView) -> GroupRecord:
         if not self.explain_loss(node, view):
@@ -153,12 +145,12 @@ class Volume(_RecordedReplicas, ReplicatedData):
     def list_names(group: Group) -> list[str]:
         return sorted(group.volumes)
 
-    @property
-    def last_primary(self) -> str:
-        if self.is_recorded:
-            return self._stored.primary
+    def _read_holders(self) -> DataHolders:
+        if (recorded := super()._read_holders()).is_recorded:
+            return recorded
         running = (r for r in self.group.resources if r.name == self.name and r.state is ResourceState.RUNNING)
-        return next((report.node for report in running if self.group.is_resource_report_current(report)), "")
+        node = next((report.node for report in running if self.group.is_resource_report_current(report)), "")
+        return DataHolders(last_primary=node, current_nodes=(node,) if node else ())
 
     def _has_missed_writes(self, node: str) -> bool:
         """Return whether the node has served from its peer's disk, and so has sealed the record."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, DirectoryReplica, Group
+from hasys.model.data_holders import DataHolders, of_in_sync_set
 from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet
 from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord
 from hasys.placement import directory_replica_eligibility as eligibility
@@ -29,18 +30,10 @@ class Directories(ReplicatedData):
     def _report(self, node: str) -> DirectoryReplica:
         return self.group.directory_replicas.get(node) or DirectoryReplica()
 
-    @property
-    def is_recorded(self) -> bool:
-        return bool(self.group.record.directories.members)
-
-    @property
-    def last_primary(self) -> str:
-        return self.group.record.directories.writer
-
-    @property
-    def current_nodes(self) -> list[str]:
-        nodes = sorted(self.group.record.directories.members, key=lambda node: node != self.last_primary)
-        return nodes[:1] if self.group.has_unreplicated_directory else nodes
+    def _read_holders(self) -> DataHolders:
+        group = self.group
+        incarnations = {node: replica.incarnation for node, replica in group.directory_replicas.items()}
+        return of_in_sync_set(group.record.directories, incarnations, is_partial=group.has_unreplicated_directory)
 
     @property
     def is_undecided(self) -> bool:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.data_holders import DataHolders, of_promotion
 from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord
 from hasys.model.promotion_record import PromotionRecord
 from hasys.placement.replicated_data.base import ReplicatedData
@@ -28,24 +29,15 @@ class Promotable(ReplicatedData):
     def _stored(self) -> PromotionRecord:
         return self.group.promotions[self.name]
 
-    @property
-    def is_recorded(self) -> bool:
-        return bool(self._stored.term)
-
-    @property
-    def last_primary(self) -> str:
-        return self._stored.primary
-
-    @property
-    def current_nodes(self) -> list[str]:
-        return [node for node in sorted(self._stored.candidates) if not self._stored.find_obstacle(node)]
+    def _read_holders(self) -> DataHolders:
+        return of_promotion(self._stored)
 
     @property
     def proves_sync(self) -> bool:
         return False
 
     def has_caught_up(self, node: str, *, is_remote: bool) -> bool:
-        return node in self._stored.current
+        return node in self.holders.followers
 
     def is_usable(self, node: str) -> bool:
         # An instance that is outdated or has never followed a primary may be empty, and would erase the others.

@@ -10,12 +10,14 @@ from typing import cast
 
 import pytest
 
+from hasys.api.schema.data_holders import has_current_replicas, holders_of
 from hasys.api.schema.kinds import RESOURCES, Ref, copy_object, unwrap_resource
 from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
 from hasys.cli.output import site_takeover_forecast
 from hasys.config import Member, NodeConfig
 from hasys.config.replacement_request import Replacement
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
+from hasys.model.data_holders import DataHolders
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP, Assignment, GroupRecord, Phase
 from hasys.placement import node_selection, replicated_data
@@ -237,19 +239,13 @@ def add_invented(sites: TwoSites, standby: str, is_current: bool) -> None:
 
 
 class Invented(ReplicatedData):
-    is_recorded = True
-
     @staticmethod
     def list_names(group: Group) -> list[str]:
         return [resource.name for resource in group.resources if resource.kind == "Delay"]
 
-    @property
-    def current_nodes(self) -> list[str]:
-        return next(resource.message.split() for resource in self.group.resources if resource.name == self.name)
-
-    @property
-    def last_primary(self) -> str:
-        return next(iter(self.current_nodes), "")
+    def _read_holders(self) -> DataHolders:
+        nodes = next(resource.message.split() for resource in self.group.resources if resource.name == self.name)
+        return DataHolders(True, next(iter(nodes), ""), tuple(nodes))
 
     def explain_loss(self, node: str, view: ClusterView) -> str:
         return "" if self.is_in_sync(node) else "its queue is outdated"
@@ -353,3 +349,24 @@ def test_unprotect_ignores_the_record_of_a_deleted_database() -> None:
     sites = build(add_database, "n2", is_current=True)
     sites.change(assignment=Assignment("n2", 4))
     assert describe_group(sites.stored(GROUP).group, []).handback.holder == "n2"
+
+
+@pytest.mark.parametrize("is_current", [True, False])
+@pytest.mark.parametrize("kind", DATA_KINDS)
+def test_stored_objects_give_the_answer_of_the_adapter(kind: str, is_current: bool) -> None:
+    objects = objects_of(build(DATA_KINDS[kind], "n2", is_current=is_current))
+    ((name, adapter),) = objects.data.items()
+    (resource,) = (item for item in objects.resources if item.metadata.name == name)
+    assert holders_of(objects.group, resource) == adapter.holders
+    assert adapter.holders.has_latest_data("n2", ("n1", "n2")) is is_current
+    assert has_current_replicas(objects.group, objects.resources, "n2") is is_current
+    assert adapter.has_caught_up("n2", is_remote=False) is is_current
+
+
+def test_recreated_volume_does_not_inherit_the_holders() -> None:
+    objects = objects_of(build(add_volume, "n2", is_current=False))
+    (volume,) = (item for item in objects.resources if item.metadata.name == "disk")
+    recreated = GroupObjects(objects.group, [pb.ReplicatedVolume(metadata={"name": "disk", "group": "db", "uid": "x"})])
+    assert not holders_of(objects.group, volume).is_in_sync("n2")
+    assert holders_of(recreated.group, recreated.resources[0]).is_in_sync("n2")
+    assert recreated.data["disk"].is_in_sync("n2")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 from google.protobuf.message import Message
 
 from hasys.model.cluster_level import BASE_LEVEL
+from hasys.model.data_holders import DataHolders
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -159,6 +160,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
     has_replicas: bool = False
     """Whether each node has a replica that a monitor of type ``copy`` can watch."""
+    read_holders: Callable[[pb.Group, ResourceT], DataHolders] = lambda group, resource: DataHolders()
+    """Return which nodes have the resource's replicated data."""
     is_bound_to_site: bool = False
     """Whether its storage must be set up by hand on a node at another site."""
     published_addresses: Callable[[ResourceT], MutableSequence[str]] = lambda resource: []

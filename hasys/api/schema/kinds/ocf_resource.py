@@ -7,10 +7,12 @@ from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKind, RestartRole
+from hasys.api.schema.promotion import record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.string_formats import check_mount_point
 from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.coded_messages import msg
+from hasys.model.data_holders import DataHolders, of_promotion
 from hasys.model.farm_names import farm_of
 from hasys.v1 import objects_pb2 as pb
 
@@ -160,6 +162,11 @@ def _describe_salvage(node: str, entry_id: str, _location: str) -> str:
     )
 
 
+def _read_holders(_group: pb.Group, resource: pb.OcfResource) -> DataHolders:
+    is_replicated = resource.spec.promotable and not resource.metadata.HasField("deleting")
+    return of_promotion(record_of(resource.status.promotion)) if is_replicated else DataHolders()
+
+
 KIND = ResourceKind[pb.OcfResource](
     name="OcfResource",
     field="ocf_resource",
@@ -172,6 +179,7 @@ KIND = ResourceKind[pb.OcfResource](
     check_in_state=_check_against_state,
     find_notes=_find_notes,
     credential_files=lambda resource: (resource.spec.secret_file,),
+    read_holders=_read_holders,
     editable=("timeouts", "checkInterval", "restart"),
     start_duration=lambda resource: duration_field_seconds(resource.spec.timeouts, "start") or DEFAULT_TIMEOUT_SECONDS,
     unmount_timeout=lambda resource: UNMOUNT_TIMEOUT_SECONDS if find_mount(resource.spec) else None,

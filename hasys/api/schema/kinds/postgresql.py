@@ -10,6 +10,7 @@ from hasys.api.schema.kinds.base import Column, Ref, ResourceKind, RestartRole
 from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.data_holders import DataHolders, of_replica_record
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -116,6 +117,10 @@ def _format_replicas(database: pb.PostgreSQL) -> str:
     return " ".join(f"{node}:{replica.state}" for node, replica in sorted(database.status.copies.items()))
 
 
+def _read_holders(group: pb.Group, database: pb.PostgreSQL) -> DataHolders:
+    return of_replica_record(group.status.copies.get(database.metadata.name, pb.Copies()))
+
+
 KIND = ResourceKind[pb.PostgreSQL](
     name="PostgreSQL",
     field="postgresql",
@@ -136,6 +141,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},
     has_replicas=True,
+    read_holders=_read_holders,
     can_freeze=lambda resource: True,
     editable=("alone", "restart"),
     restart_role=lambda resource: RestartRole.PROGRAM,

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.config_file_start_order import check_config_file_start_order
-from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.api.schema.kinds.base import Column, Ref, Resource, ResourceKind
 from hasys.api.schema.string_formats import is_system_path
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.data_holders import DataHolders, of_in_sync_set
 from hasys.model.directory_exclusions import is_pattern
+from hasys.model.in_sync_set import CopySet
 from hasys.model.weekly_hours import WeeklyHours
 from hasys.v1 import objects_pb2 as pb
 
@@ -23,6 +25,34 @@ def compare_hours_of(spec: pb.ReplicatedDirectorySpec) -> WeeklyHours:
     """Return the hours in which a directory's regular verification may run."""
     hours = spec.compare_hours
     return WeeklyHours(tuple(hours.days), hours.begin, hours.end, hours.time_zone)
+
+
+def read_common_holders(group: pb.Group, resources: Iterable[Resource]) -> DataHolders:
+    """Return the holders of the directories among ``resources``. The in-sync set outlasts the last directory."""
+    directories = (resource for resource in resources if isinstance(resource, pb.ReplicatedDirectory))
+    active = [directory for directory in directories if not directory.metadata.HasField("deleting")]
+    return read_in_sync_set(group, active) if active else DataHolders()
+
+
+def read_in_sync_set(group: pb.Group, directories: Sequence[pb.ReplicatedDirectory]) -> DataHolders:
+    """Return the holders according to the group's in-sync set and the reports about these directories."""
+    stored = group.status.directories
+    return of_in_sync_set(
+        CopySet(dict(stored.members), stored.writer, permitted=stored.permitted),
+        {node: report.directory.life for item in directories for node, report in item.status.copies.items()},
+        is_partial=not all(item.status.copies for item in directories),
+    )
+
+
+def list_unconfirmed_members(group: pb.Group, directories: Sequence[pb.ReplicatedDirectory]) -> list[str]:
+    """Return the Standbys in the in-sync set that have not reported a complete resync with the present primary."""
+    record = group.status.directories
+
+    def has_all(node: str) -> bool:
+        reports = (item.status.copies.get(node, pb.CopyStatus()).directory.notes for item in directories)
+        return all((n.line, n.copies.begun, n.joining) == (record.line, record.begun, False) for n in reports)
+
+    return [node for node in record.members if record.writer not in ("", node) and not has_all(node)]
 
 
 def _check_spec(directory: pb.ReplicatedDirectory) -> Iterator[Problem]:
@@ -83,6 +113,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,
+    read_holders=lambda group, directory: read_common_holders(group, [directory]),
     is_backed_up=lambda directory: True,
     editable=("compareEvery", "compareHours", "compareLimit", "joinLimit"),
     can_freeze=lambda resource: True,

@@ -6,6 +6,7 @@ from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
+from hasys.model.data_holders import DataHolders, of_replica_record
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -17,6 +18,11 @@ def _describe_salvage(node: str, _entry_id: str, location: str) -> str:
         node=node,
         path=shell_word(location),
     )
+
+
+def _read_holders(group: pb.Group, volume: pb.ReplicatedVolume) -> DataHolders:
+    record = group.status.copies.get(volume.metadata.name, pb.Copies())
+    return of_replica_record(record, is_orphaned=record.system != volume.metadata.uid)
 
 
 KIND = ResourceKind[pb.ReplicatedVolume](
@@ -31,6 +37,7 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
     claims=lambda volume: {"device": volume.spec.device, "drbdResource": volume.spec.drbd_resource},
     mount_point=lambda volume: volume.spec.mount_point,
+    read_holders=_read_holders,
     editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
     handover_needs_leader=True,  # Nothing else records that a DRBD replica was left behind.
     unmount_timeout=lambda volume: duration_field_seconds(volume.spec, "unmount_timeout"),
