@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 
+from hasys.api.schema.data_holders import has_latest_files
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.field_rules import Problem
 from hasys.api.schema.kinds import RESOURCES, Ref, Resource, copy_object, kind_name, resource_kind, unwrap_resource
@@ -95,14 +96,14 @@ def check_directories(state: PendingState, applied: Collection[Ref]) -> Iterator
                 yield Fault(group_ref if group_ref in applied else ref, "spec", problem)
 
 
-def backup_nodes(group: pb.Group, nodes: Mapping[str, pb.Node]) -> list[str]:
+def backup_nodes(group: pb.Group, resources: Collection[Resource], nodes: Mapping[str, pb.Node]) -> list[str]:
     """Return the nodes that can back up the group: the in-sync Standby nodes by priority, and then the Active."""
     active = group.status.assignment.node
     standbys = [
         candidate.name
         for candidate in sorted(group.spec.nodes, key=lambda candidate: (-candidate.priority, candidate.name))
         if candidate.name != active
-        and candidate.name in group.status.directories.members
+        and has_latest_files(group, resources, nodes, candidate.name)
         and nodes.get(candidate.name, pb.Node()).status.state == NodeState.READY
     ]
     return [*standbys, active] if active else standbys

@@ -62,11 +62,3 @@ def forget_node(status: mpb.ProofStatus, node: str) -> None:
     status.results.pop(node, None)
     if status.first_node == node:
         status.first_node = ""
-
-
-def has_current_replicas(group: pb.Group, node: str) -> bool:
-    """Return whether the node's replicas of a running group are in sync."""
-    directories, databases = group.status.directories.members, group.status.copies.values()
-    return (not directories or node in directories) and all(
-        node in (item.partner, *item.standbys) for item in databases
-    )

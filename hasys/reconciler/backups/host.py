@@ -12,6 +12,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.api.schema.data_holders import has_latest_files
 from hasys.api.schema.group_backups import backup_nodes, label_restore, owner_of
 from hasys.api.schema.kinds import Ref
 from hasys.backup import jobs
@@ -78,7 +79,7 @@ class AgentHost:
         if not group.status.assignment.node:
             ready = (n.name for n in group.spec.nodes if nodes.get(n.name, pb.Node()).status.state == NodeState.READY)
             return Duty.WATCH if next(ready, "") == self.node else Duty.NONE
-        if backup_nodes(group, nodes)[0] == self.node:
+        if backup_nodes(group, self._agent.cache.stored_resources(self._name).values(), nodes)[0] == self.node:
             return Duty.FIRST
         return Duty.FALLBACK if self._holds_group() else Duty.NONE
 
@@ -151,7 +152,8 @@ class AgentHost:
     def _require_current_replica(self, request: BackupRequest) -> None:
         if request.reason != UNDO and (obstacle := self.find_obstacle()):
             raise Refused(obstacle)
-        is_in_sync = self.has_store() and self.node in self.group.status.directories.members
+        resources, nodes = self._agent.cache.stored_resources(self._name).values(), self._agent.cache.nodes
+        is_in_sync = self.has_store() and has_latest_files(self.group, resources, nodes, self.node)
         if self._has_directories() and not (is_in_sync or self._holds_group()):
             raise Refused(
                 msg(

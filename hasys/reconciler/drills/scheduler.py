@@ -13,8 +13,9 @@ from contextlib import asynccontextmanager, suppress
 
 import anyio
 
+from hasys.api.schema.data_holders import has_current_replicas
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.proofs import ProofMethod, ProofOutcome, has_current_replicas
+from hasys.api.schema.proofs import ProofMethod, ProofOutcome
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, event_time, seconds
 from hasys.model.errors import HasysError
@@ -176,7 +177,7 @@ class ProofDriller:
             and not self._cache.nodes.get(self._node, pb.Node()).spec.drained  # Its software may be incomplete.
             and self._node in [node.name for node in group.spec.nodes]
             and self._node not in (status.assignment.node, status.assignment.previous_node)
-            and has_current_replicas(group, self._node)
+            and has_current_replicas(group, self._cache.resources(name).values(), self._node)
         )
 
     def _lacks_result(self, monitor: pb.Monitor) -> bool:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.api.schema.data_holders import has_latest_files
 from hasys.api.schema.group_backups import owner_of
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.backup.mariadb_replay import roll_forward
@@ -19,6 +20,7 @@ from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import Snapshot, format_time, select_snapshot
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.drills.backups import STEP_KIND
 from hasys.v1 import objects_pb2 as pb
@@ -34,12 +36,14 @@ class SnapshotRestore:
     report: pb.DrillReport
     step: pb.DrillStep
     cgroup: Path
+    cache: ObjectCache
 
     async def run(self, paths: Sequence[str], target: float | None) -> None:
         """Fill the empty clones of the directories, and record the outcome in the step."""
         trees, started = {path: f"{path}/{CLONE_SUBDIR}" for path in paths}, anyio.current_time()
-        status = self.group.status
-        is_current = self.report.node in status.directories.members and not status.restore.unfinished
+        resources = self.cache.stored_resources(self.group.metadata.name).values()
+        has_files = has_latest_files(self.group, resources, self.cache.nodes, self.report.node)
+        is_current = has_files and not self.group.status.restore.unfinished
         live_until = time.time() if is_current else None
         notes: list[str] = []
         try:
@@ -65,7 +69,13 @@ class SnapshotRestore:
 
 
 async def find_snapshot(
-    config: NodeConfig, group: pb.Group, backup_id: str, target: float | None, report: pb.DrillReport, cgroup: Path
+    config: NodeConfig,
+    cache: ObjectCache,
+    group: pb.Group,
+    backup_id: str,
+    target: float | None,
+    report: pb.DrillReport,
+    cgroup: Path,
 ) -> SnapshotRestore | None:
     """Add the group's step to the report. Return None if the step has already failed."""
     name, settings = group.metadata.name, group.spec.backup
@@ -78,7 +88,7 @@ async def find_snapshot(
     except HasysError as e:
         set_reported_prose(step, message=str(e))
         return None
-    return SnapshotRestore(group, repository, snapshot, report, step, cgroup)
+    return SnapshotRestore(group, repository, snapshot, report, step, cgroup, cache)
 
 
 def _check_order(snapshot: Snapshot, target: float | None) -> None:

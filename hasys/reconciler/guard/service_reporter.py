@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import anyio
 
+from hasys.api.schema.data_holders import directory_holders, recorded_directory_holders
 from hasys.api.schema.kinds import resource_kind
 from hasys.api.schema.virtual_ip_interfaces import list_monitored_interfaces
 from hasys.config import TAKEOVER_POLICIES
@@ -75,7 +76,7 @@ class Isolation:
         groups = self._cache.groups
         if not (self._get_faults() or self._since) or self.is_shutting_down():
             return False
-        movable = (name for name in _list_companions(group, groups) if _fails_over(groups[name]))
+        movable = (name for name in _list_companions(group, groups) if _fails_over(name, self._cache))
         isolated = [name for name in movable if self.observe(name)]
         return any(anyio.current_time() < self._since[name] + YIELD_SECONDS for name in isolated)
 
@@ -124,7 +125,7 @@ class ServiceReporter:
             for name, reconciler in agent.groups.items()
             if name in groups
         }
-        failures = {name: cause for name, cause in causes.items() if cause and _fails_over(groups[name])}
+        failures = {name: cause for name, cause in causes.items() if cause and _fails_over(name, agent.cache)}
         companions = {name: _list_companions(name, groups) for name in failures}
         ready = (farm_of(name) for name, cause in causes.items() if not cause and self._could_start(name))
         unreplicated = (name for name in groups if not self._may_have_replicas(name))
@@ -172,8 +173,10 @@ def _find_anchor(name: str, groups: Mapping[str, pb.Group]) -> str:
     return name
 
 
-def _fails_over(group: pb.Group) -> bool:
-    has_standby = is_instance(group.metadata.name) or (
-        len(group.spec.nodes) > 1 and len(group.status.directories.members) != 1
-    )
+def _fails_over(name: str, cache: ObjectCache) -> bool:
+    group = cache.groups[name]
+    has_directories = directory_holders(group, cache.resources(name).values()).is_recorded
+    # The disk cache may lack the nodes' reports, which must not keep a failed group here.
+    has_only_replica = has_directories and len(recorded_directory_holders(group).current_nodes) == 1
+    has_standby = is_instance(group.metadata.name) or (len(group.spec.nodes) > 1 and not has_only_replica)
     return has_standby and group.spec.failover.mode == pb.Failover.Auto and not group.status.paused

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from hasys.api.schema.adoption_records import adoption_phase
+from hasys.api.schema.data_holders import holders_of
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.post_lease_stop_time import can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.conversion.records import replica_record_of
 from hasys.guard.protocol import StandbyGroup
 from hasys.model.adoption import AdoptionPhase
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -86,12 +86,9 @@ class StandbyGroupsSender(ChangeSender):
 
     def _are_volumes_in_sync(self, group: pb.Group) -> bool:
         """Return whether the store lets this node serve the group's DRBD volumes."""
-        resources = self._cache.resources(group.metadata.name)
-        return all(
-            replica_record_of(record).can_serve(self._node)
-            for name, record in group.status.copies.items()
-            if isinstance(resources.get(name), pb.ReplicatedVolume)
-        )
+        resources = self._cache.resources(group.metadata.name).values()
+        volumes = (resource for resource in resources if isinstance(resource, pb.ReplicatedVolume))
+        return all(holders_of(group, volume).is_in_sync(self._node) for volume in volumes)
 
     def _post_lease_activity_seconds(self, group: str) -> float:
         """Return the seconds for which the group's resources can remain active after the Active's lease expires.

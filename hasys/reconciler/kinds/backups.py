@@ -15,7 +15,7 @@ from hasys.reconciler.drills.snapshots import find_snapshot
 
 async def wire(agent: Components) -> None:
     agent.services[BACKUPS] = service = BackupService(agent)
-    finder: FindSnapshot = partial(find_snapshot, agent.config)
+    finder: FindSnapshot = partial(find_snapshot, agent.config, agent.cache)
     agent.services[FIND_SNAPSHOT] = finder
     agent.step_handlers.update(
         [

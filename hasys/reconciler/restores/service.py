@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import anyio
 
+from hasys.api.schema.data_holders import has_latest_files
 from hasys.api.schema.node_steps import restore_steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.directories.fuse import mount
@@ -125,7 +126,9 @@ class GroupRestores:
 
     async def _prepare(self, source: Source) -> Prepared:
         context, copies = self._context, self._context.copies()
-        is_current = context.agent.node in context.group.status.directories.members and not context.status.unfinished
+        resources, nodes = context.agent.cache.stored_resources(context.name).values(), context.agent.cache.nodes
+        has_files = has_latest_files(context.group, resources, nodes, context.agent.node)
+        is_current = has_files and not context.status.unfinished
         context.report("Fetching", source)
         try:
             copy = await copies.obtain(source, time.time() if is_current else None)

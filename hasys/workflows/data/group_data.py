@@ -52,7 +52,7 @@ class GroupData:
         """The nodes that can take a backup, best first."""
         if len(self.nodes) == 1:  # Without a majority, the agent lists only its own node.
             return list(self.nodes)
-        return group_backups.backup_nodes(self.group, self.nodes)
+        return group_backups.backup_nodes(self.group, self.resources, self.nodes)
 
     def list_reachable_nodes(self) -> list[str]:
         """Return the group's nodes that can be called, beginning with the Active. Raises ``Refused`` if none can."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.data_holders import directory_holders, recorded_directory_holders
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS
 from hasys.model.coded_messages import join_texts, msg
@@ -163,9 +164,13 @@ async def _with_current_holder(cluster: Client, undo: Undo, group: pb.Group) -> 
     """Limit the undo commands to one reachable node that has the current data. Raises ``Refused`` if there is none."""
     if not undo.handback.directories:
         return undo
-    first, in_sync, reachable = undo.handback.holder, group.status.directories, await reachable_servers(cluster)
-    current = [node for node in (first, in_sync.writer, *sorted(in_sync.members)) if node in in_sync.members]
-    current = current or [in_sync.writer or first]
+    first, reachable = undo.handback.holder, await reachable_servers(cluster)
+    resources = filter(None, map(unwrap_resource, (await cluster.list("", undo.handback.group)).objects))
+    if not (holders := directory_holders(group, resources)).is_recorded:  # An earlier attempt may have deleted them.
+        holders = recorded_directory_holders(group)
+    preferred = (first, holders.last_primary, *sorted(holders.current_nodes))
+    current = [node for node in preferred if holders.has_latest_data(node, reachable)]
+    current = current or [holders.last_primary or first]
     if (holder := next((node for node in current if node in reachable), None)) is None:
         raise holder_unreachable_error(current[0], group.metadata.name)
     return replace(undo, handback=replace(undo.handback, holder=holder), commands={holder: undo.commands[first]})

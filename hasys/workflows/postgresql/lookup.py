@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.data_holders import holders_of
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.data_holders import DataHolders
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
 
@@ -28,6 +30,10 @@ class Database:
     def record(self) -> pb.Copies:
         """The replica record, which is empty before the first start."""
         return self.group.status.copies.get(self.resource.metadata.name, pb.Copies())
+
+    @property
+    def holders(self) -> DataHolders:
+        return holders_of(self.group, self.resource)
 
     @property
     def key(self) -> tuple[str, str]:

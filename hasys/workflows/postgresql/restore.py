@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.node_steps import postgresql_steps
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget, became_incomplete_error
@@ -189,7 +188,7 @@ async def list_reachable_nodes(cluster: Client) -> set[str]:
 def choose_node(database: Database, reachable: set[str], requested: str, *, accept_loss: bool) -> str:
     """Return the node on which to restore. Raise ``Refused`` if the database cannot be restored there."""
     database.require_level(msg("feature.postgresql_restore", "restoring a database"))
-    group, record = database.group, database.record
+    group = database.group
     if not database.resource.spec.HasField("backup"):
         raise Refused(
             msg(
@@ -209,7 +208,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
                 names=", ".join(names),
             )
         )
-    preferred = [name for name in dict.fromkeys((record.primary, record.partner, *names)) if name in names]
+    preferred = [name for name in dict.fromkeys((*database.holders.current_nodes, *names)) if name in names]
     eligible = [name for name in preferred if name in reachable and has_all_commits(database, name)]
     node = requested or next(iter(eligible or [name for name in preferred if name in reachable]), preferred[0])
     if node not in reachable:
@@ -237,8 +236,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
 
 
 def has_all_commits(database: Database, node: str) -> bool:
-    record = database.record
-    return ReplicaRecord(record.system, record.primary, partner=record.partner).can_serve(node)
+    return database.holders.is_in_sync(node)
 
 
 async def cancel_restores(cluster: Client, name: str) -> list[str]:

@@ -102,8 +102,7 @@ def plan_upgrade(target: Target, request: StepRequest) -> StepRequest:
             )
     require_healthy(target)
     # Hard links use up the primary's old data, so they need a standby that keeps all of it.
-    record = target.database.record
-    return replace(request, copy=request.copy or not (record.partner or record.standbys))
+    return replace(request, copy=request.copy or not target.database.holders.followers)
 
 
 def require_healthy(target: Target) -> None:
@@ -153,7 +152,8 @@ async def _find_references(cluster: Client, target: Target) -> list[str]:
 
 def choose_rehearsal_node(target: Target) -> str:
     """Return a standby if there is one, because the copy would compete with clients for the primary's disk."""
-    return target.database.record.partner or next(iter(target.standbys), target.primary)
+    in_sync = (node for node in target.database.holders.current_nodes if node != target.primary)
+    return next(iter((*in_sync, *target.standbys)), target.primary)
 
 
 async def rehearse(cluster: Client, target: Target, request: StepRequest) -> float:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.proofs import ProofOutcome, has_current_replicas
+from hasys.api.schema.data_holders import has_current_replicas
+from hasys.api.schema.kinds import unwrap_resource
+from hasys.api.schema.proofs import ProofOutcome
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
@@ -50,8 +52,9 @@ async def wait_for_standby(cluster: Client, group: str, timeout: float) -> str:
         stored, view = (await cluster.get("Group", group)).group, (await cluster.status(group)).groups[0]
         if len(stored.spec.nodes) < 2:
             break
+        resources = list(filter(None, map(unwrap_resource, (await cluster.list("", group)).objects)))
         for node in sorted(stored.spec.nodes, key=lambda entry: -entry.priority):
-            if view.nodes.get(node.name) == "Standby" and has_current_replicas(stored, node.name):
+            if view.nodes.get(node.name) == "Standby" and has_current_replicas(stored, resources, node.name):
                 return node.name
     return ""
 

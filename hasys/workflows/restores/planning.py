@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from hasys.api.schema import group_backups
+from hasys.api.schema.data_holders import directory_holders
 from hasys.api.schema.kinds import Resource, kind_name, resource_kind, unwrap_resource
 from hasys.api.schema.node_steps import restore_steps
 from hasys.model import cluster_level
@@ -77,8 +78,9 @@ class Subject:
         return self.group.status.restore.unfinished and not self.is_serving
 
     def is_in_sync(self, node: str) -> bool:
-        members = self.group.status.directories.members
-        return node in self.reachable and (not self.has_leader or not members or node in members)
+        holders = directory_holders(self.group, self.resources)
+        is_unknown = not (self.has_leader and holders.is_recorded)
+        return node in self.reachable and (is_unknown or holders.has_latest_data(node, self.reachable))
 
     def choose_node(self, requested: str = "") -> str:
         """Return a reachable node, preferably one with the newest data. Raises ``Refused``."""
@@ -93,7 +95,8 @@ class Subject:
                     names=", ".join(names),
                 )
             )
-        preferred = [name for name in (self.active, self.group.status.directories.writer, *names) if name in names]
+        last_primary = directory_holders(self.group, self.resources).last_primary
+        preferred = [name for name in (self.active, last_primary, *names) if name in names]
         node = requested or max(preferred, key=lambda name: (self.is_in_sync(name), name in self.reachable))
         if node not in self.reachable:
             raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))

@@ -328,6 +328,9 @@ def fail_after_apply(
 ) -> None:
     async def wait_until_running(*_: object) -> None:
         servers.group.status.directories.CopyFrom(pb.CopySet(**in_sync))
+        for directory in (obj.replicated_directory for obj in servers.objects.values()):
+            for node, life in in_sync.get("members", {}).items() if directory.spec.path else ():
+                directory.status.copies[node].directory.life = life
         servers.objects[SERVER].systemd_unit.status.state = state
         raise error
 

@@ -18,18 +18,25 @@ from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import pattern
+from tests.support.stored_data import reported_directory
 
 NODES = ("n1", "n2")
 
 
-def host_on(node: str, *, has_leader: bool = True, holder: str = "n1", **status: Any) -> AgentHost:
+def host_on(
+    node: str, *, has_leader: bool = True, holder: str = "n1", lives: str = "1,1", lost: str = "", **status: Any
+) -> AgentHost:
+    """``lives`` has the incarnation that each node reports. The in-sync set names "1" for both."""
+    in_sync_set = {"members": dict.fromkeys(NODES, "1"), "writer": "n1"}
     group = pb.Group(
         metadata={"name": "web"},
         spec={"nodes": [{"name": name} for name in NODES], "backup": {"repository": "/backups", "secrets": "a"}},
-        status={"assignment": {"node": "n1"}, "directories": {"members": dict.fromkeys(NODES, "1")}, **status},
+        status={"assignment": {"node": "n1"}, "directories": in_sync_set, **status},
     )
-    objects = [pb.Object(node={"metadata": {"name": name}, "status": {"state": "Ready"}}) for name in NODES]
-    objects += pb.Object(group=group), pb.Object(replicated_directory={"metadata": {"name": "d", "group": "web"}})
+    states = {name: "Lost" if name == lost else "Ready" for name in NODES}
+    objects = [pb.Object(node={"metadata": {"name": name}, "status": {"state": states[name]}}) for name in NODES]
+    directory = reported_directory("web", **dict(zip(NODES, lives.split(","), strict=True)))
+    objects += pb.Object(group=group), pb.Object(replicated_directory=directory)
     cache, nowhere = ObjectCache(node), SimpleNamespace(path=Path("/dev/null/a"), data_dir=Path("/dev/null"))
     cache.apply(WatchBatch([(obj, False) for obj in objects], synced=True))
     groups = {"web": SimpleNamespace(local_phase=Phase.RUNNING if node == holder else None)}
@@ -43,6 +50,11 @@ def host_on(node: str, *, has_leader: bool = True, holder: str = "n1", **status:
     [
         ({}, [Duty.FALLBACK, Duty.FIRST]),
         ({"directories": {"members": {"n1": "1"}}}, [Duty.FIRST, Duty.NONE]),
+        ({"directories": {}}, [Duty.FIRST, Duty.NONE]),
+        ({"lives": "1,rebooted"}, [Duty.FIRST, Duty.NONE]),
+        ({"lives": "1,rebooted", "lost": "n1"}, [Duty.FALLBACK, Duty.FIRST]),
+        ({"lives": "rebooted,rebooted"}, [Duty.FALLBACK, Duty.FIRST]),
+        ({"lives": ","}, [Duty.FALLBACK, Duty.FIRST]),
         ({"has_leader": False}, [Duty.FIRST, Duty.NONE]),
         ({"has_leader": False, "holder": "n2"}, [Duty.NONE, Duty.FIRST]),
         ({"assignment": {}, "holder": ""}, [Duty.WATCH, Duty.NONE]),
@@ -58,6 +70,8 @@ def test_duties(state: dict[str, Any], duties: list[Duty]) -> None:
     ("state", "code"),
     [
         ({"directories": {"members": {"n1": "1"}}}, "group_backup.replica_not_current"),
+        ({"directories": {}}, "group_backup.replica_not_current"),
+        ({"lives": "1,rebooted"}, "group_backup.replica_not_current"),
         ({"has_leader": False}, "group_backup.replica_not_current"),
         ({"restore": {"unfinished": True}}, "group_backup.restore_unfinished"),
     ],

@@ -11,6 +11,7 @@ from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.drills.scheduler import FIRST_RETRY_SECONDS, LIMIT_SECONDS, ProofDriller
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.stored_data import reported_directory
 
 pytestmark = pytest.mark.anyio
 
@@ -23,6 +24,8 @@ class Standby:
         self.group = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}]}, status=status)
         self.monitor = pb.Monitor(spec={"proof": {"automatic": True}}, status={"proof": {"passing": True}})
         cache = SimpleNamespace(synced=True, groups={"shop": self.group}, monitors=lambda _: {"proof": self.monitor})
+        self.resources = {"files": reported_directory("shop", n1="a", n2="b")}
+        cache.resources = lambda _: self.resources
         self.nodes = cache.nodes = {"n2": pb.Node()}
         self.reports: list[pb.DrillReport] = []
         self.driller = ProofDriller("n2", cache, drill, self.report)
@@ -37,6 +40,31 @@ def test_drill_waits_for_the_initial_sync() -> None:
     assert standby.driller.is_due("shop", 0)
     del standby.group.status.directories.members["n2"]
     assert not standby.driller.is_due("shop", 0)
+
+
+def test_drill_waits_for_the_resync_after_a_reboot() -> None:
+    standby = Standby()
+    standby.resources["files"] = reported_directory("shop", n1="a", n2="rebooted")
+    assert not standby.driller.is_due("shop", 0)
+
+
+def test_drill_waits_until_a_promotable_instance_follows() -> None:
+    standby = Standby()
+    standby.resources["redis"] = redis = pb.OcfResource(spec={"promotable": True})
+    redis.status.promotion.MergeFrom(pb.Promotion(term=1, primary="n1", instances={"n1": {"data": "Current"}}))
+    assert not standby.driller.is_due("shop", 0)
+    redis.status.promotion.instances["n2"].data = pb.PromotableInstance.Current
+    assert standby.driller.is_due("shop", 0)
+
+
+def test_drill_does_not_wait_for_a_deleted_database() -> None:
+    standby = Standby()
+    standby.group.status.copies["pg"].CopyFrom(pb.Copies(system="7", primary="n1"))
+    assert standby.driller.is_due("shop", 0)
+    standby.resources["pg"] = pb.PostgreSQL(metadata={"name": "pg"})
+    assert not standby.driller.is_due("shop", 0)
+    standby.group.status.copies["pg"].standbys.append("n2")
+    assert standby.driller.is_due("shop", 0), "an asynchronous standby is as current as it will become"
 
 
 def test_drill_waits_while_the_node_is_drained() -> None:

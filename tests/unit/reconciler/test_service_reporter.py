@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from hasys.guard.service_report import ServiceReport
 from hasys.reconciler.guard.service_reporter import ServiceReporter
 from hasys.v1 import objects_pb2 as pb
@@ -38,6 +40,23 @@ def test_report_lists_failures_with_their_companions_and_the_groups_that_could_s
     assert report.failures == {"app": "exited", "web": "503", "unplugged": "no carrier"}
     assert report.companions == {"app": {"app", "db"}, "web": {"web"}, "unplugged": {"unplugged"}}
     assert report.ready == specs.keys() - report.unreplicated == {"db"}
+
+
+@pytest.mark.parametrize(
+    ("members", "has_directory", "is_passed"),
+    [("", True, True), ("n1", True, False), ("n1 n2", True, True), ("n1", False, True)],
+)
+def test_failure_is_passed_on_unless_only_this_node_has_the_files(members, has_directory, is_passed):
+    """The directory has no reports, as in a disk cache that was written before the first one."""
+    status = {"directories": {"members": dict.fromkeys(members.split(), "1"), "writer": "n1"}}
+    group = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}]}, status=status)
+    resources = {"files": pb.ReplicatedDirectory()} if has_directory else {}
+    agent = SimpleNamespace(
+        cache=SimpleNamespace(groups={"web": group}, resources=lambda _: resources),
+        groups={"web": SimpleNamespace(failure="exited")},
+        held_groups=set(),
+    )
+    assert ("web" in ServiceReporter(agent, ()).build_report().failures) is is_passed
 
 
 def test_vital_resources_of_the_last_agent_count_until_the_objects_have_arrived(tmp_path):

@@ -184,7 +184,7 @@ async def test_drained_node_is_standby_for_no_group() -> None:
 async def test_node_is_standby_only_if_its_drbd_replica_is_in_sync(partner: str, groups: set[str]) -> None:
     cache, guard, web = ObjectCache(), RecordingGuard(), group_on_n2()
     web.status.copies["volume"].CopyFrom(pb.Copies(system="1", primary="n2", partner=partner))
-    volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="volume", group="web"))
+    volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="volume", group="web", uid="1"))
     cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (web, volume)], synced=True))
     sender = StandbyGroupsSender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:

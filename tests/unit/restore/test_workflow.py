@@ -19,6 +19,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.restores import execution, planning
 from hasys.workflows.restores.planning import Subject, plan_restore, plan_undo
 from tests.support.messages import has_message, pattern
+from tests.support.stored_data import reported_directory
 
 pytestmark = pytest.mark.anyio
 SNAPSHOT = Snapshot("good", 100.5, directories=("/srv",))
@@ -31,12 +32,30 @@ def subject(reachable: str = "n1 n2", in_sync: str = "n1 n2") -> Subject:
         status={
             "phase": "Running",
             "assignment": {"node": "n1"},
-            "directories": {"members": dict.fromkeys(in_sync.split(), "life")},
+            "directories": {"members": dict.fromkeys(in_sync.split(), "life"), "writer": "n1"},
         },
     )
-    return Subject(
-        group, (pb.ReplicatedDirectory(spec={"path": "/srv"}),), frozenset(reachable.split()), cluster_level.BACKUPS
-    )
+    directory = reported_directory("shop", n1="life", n2="life")
+    return Subject(group, (directory,), frozenset(reachable.split()), cluster_level.BACKUPS)
+
+
+@pytest.mark.parametrize(
+    ("reachable", "members", "reports", "in_sync"),
+    [
+        pytest.param("n1 n2", "", {}, "n1 n2", id="new group"),
+        pytest.param("n1 n2", "n1 n2", {"n1": "", "n2": ""}, "n1 n2", id="no incarnations"),
+        pytest.param("n1 n2", "n1 n2", {"n1": "life", "n2": "new"}, "n1", id="Standby rebooted"),
+        pytest.param("n2", "n1 n2", {"n1": "life", "n2": "new"}, "n2", id="Standby rebooted and alone"),
+        pytest.param("n1 n2", "n1 n2", {"n1": "new", "n2": "life"}, "n1 n2", id="last primary rebooted"),
+        pytest.param("n1 n2", "n1 n2", {"n1": "new", "n2": "new"}, "n1 n2", id="both rebooted"),
+        pytest.param("n1 n2", "n1 n2", {}, "n1", id="directory not replicated yet"),
+        pytest.param("n2", "n1", None, "n2", id="directory deleted"),
+    ],
+)
+def test_nodes_that_may_restore(reachable: str, members: str, reports: dict[str, str] | None, in_sync: str) -> None:
+    resources = () if reports is None else (reported_directory("shop", **reports),)
+    group = replace(subject(reachable, members), resources=resources)
+    assert list(filter(group.is_in_sync, ("n1", "n2"))) == in_sync.split()
 
 
 @pytest.mark.parametrize(

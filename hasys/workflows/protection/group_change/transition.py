@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of
+from hasys.api.schema.kinds.replicated_directory import list_unconfirmed_members
 from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.node_steps import group_change_steps, service_steps
 from hasys.api.schema.prose_fields import get_prose
@@ -311,14 +312,8 @@ class Transition:
 
 def find_wrongly_in_sync(objects: Mapping[Ref, pb.Object], name: str) -> list[str]:
     """Return the Standbys that are in the in-sync set only because of what they had before the directories changed."""
-    record = objects[group_ref(name)].group.status.directories
     directories = [objects[ref].replicated_directory for ref in layouts.directories(dict(objects)) if ref.group == name]
-
-    def has_all(node: str) -> bool:
-        reports = (item.status.copies.get(node, pb.CopyStatus()).directory.notes for item in directories)
-        return all((n.line, n.copies.begun, n.joining) == (record.line, record.begun, False) for n in reports)
-
-    return [node for node in record.members if record.writer not in ("", node) and not has_all(node)]
+    return list_unconfirmed_members(objects[group_ref(name)].group, directories)
 
 
 def _has_client(layout: Layout, unit: str, candidates: Collection[str]) -> bool:
