@@ -2,30 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import re
 import subprocess
 import sys
-from functools import cache
 from pathlib import Path
 
 import pytest
 
 from tests import ROOT
+from tests.support.process_imports import create_members, modules_at_start
 
-SCRIPT = """
-import os, runpy, sys
-from hasys.util.role_lock import RoleLock
-
-def print_modules_and_exit(lock):
-    print(*sys.modules, flush=True)
-    os._exit(0)
-
-RoleLock.acquire = print_modules_and_exit
-sys.argv = ["hasys", sys.argv[1], "run", "--config", sys.argv[2]]
-runpy.run_module("hasys", run_name="__main__")
-"""
-"""Starts a process, and ends it when it has loaded its code and is about to take its lock."""
 UPGRADE_SCRIPT = """
 import os, sys
 import hasys.__main__
@@ -61,18 +47,7 @@ UNUSED_BY_SUPERVISORS = {"_hashlib", "_ssl", "asyncio", "google.protobuf", "grpc
 
 @pytest.fixture(scope="module")
 def cluster_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("imports") / "shop"
-    members = ("--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--witness", "w=127.0.0.3")
-    command = [sys.executable, "-m", "hasys", "init", "--cluster", "shop", *members, "--out", directory]
-    subprocess.run(command, capture_output=True, check=True)
-    return directory
-
-
-@cache
-def modules_at_start(command: str, directory: Path) -> set[str]:
-    arguments = [sys.executable, "-c", SCRIPT, command, str(directory / "node.yaml")]
-    environment = {**os.environ, "HASYS_FIRST": "1"}  # The guard needs no real-time priority here.
-    return set(subprocess.run(arguments, capture_output=True, text=True, check=True, env=environment).stdout.split())
+    return create_members(tmp_path_factory.mktemp("imports"))
 
 
 @pytest.mark.parametrize(("command", "budget"), [("guard", 152), ("agent", 412)])
