@@ -178,6 +178,7 @@ nav:
       - Architecture:
           - development/architecture/README.md
           - development/architecture/holding.md
+          - development/architecture/writes.md
           - development/architecture/apply.md
           - development/architecture/power-loss.md
           - development/architecture/replicated-write.md

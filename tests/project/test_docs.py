@@ -35,6 +35,8 @@ WALKTHROUGHS = [
     "replicated-write.md",
     "postgresql-rewind.md",
 ]
+ARGUMENTS = ["holding.md", "writes.md"]
+"""The pages that say why the safety promises hold."""
 
 
 def _function_names(path: Path) -> set[str]:
@@ -172,17 +174,55 @@ def test_functions_in_walkthrough_exist(page: str) -> None:
     assert [f"{file}: {name}" for _, file, name in steps if name not in _defined_names(ROOT / file)] == []
 
 
+@pytest.mark.parametrize("page", ARGUMENTS)
+def test_files_and_code_in_argument_exist(page: str) -> None:
+    text = (ROOT / "docs/development/architecture" / page).read_text("utf-8")
+    assert len(re.findall(r"`\w+\.\w+`", text)) > 3
+    assert _list_missing_code(text) == []
+
+
+def test_missing_code_in_an_argument_is_found() -> None:
+    text = """`CopySet.can_serve`, `CopySet.kept` and `Moved` in `hasys/model/in_sync_set.py`, `CopySet.gone`,
+    `ReplicaMetadata` in `hasys/model/timing.py`, `tests/models/gone.pml`"""
+    assert _list_missing_code(text) == ["tests/models/gone.pml", "Moved", "ReplicaMetadata", "CopySet.gone"]
+
+
+def _list_missing_code(text: str) -> list[str]:
+    """Return the files that do not exist, and the names that a reader would not find in the files of the text."""
+    files = re.findall(r"`((?:hasys|tests)/[^`:]*)", text)
+    defined = {file: _defined_names(ROOT / file) for file in files if _is_source(ROOT / file)}
+    located = re.findall(r"`([\w.]+)`\s+in\s+`((?:hasys|tests)/[\w/]+\.(?:py|c))`", text)
+    return [
+        *(file for file in files if not (ROOT / file).exists()),
+        *(name for name, file in located if name not in defined.get(file, ())),
+        *(name for name in re.findall(r"`(_?[A-Z][a-z]\w*\.\w+)`", text) if name not in set().union(*defined.values())),
+    ]
+
+
+def _is_source(path: Path) -> bool:
+    return path.suffix in (".py", ".c") and path.exists()
+
+
+@cache
 def _defined_names(path: Path) -> set[str]:
-    """Return the functions that a C file defines, or the qualified functions and classes of a Python file."""
+    """Return the functions that a C file defines, or the qualified names that a Python file defines."""
     source = path.read_text("utf-8")
     if path.suffix == ".c":
         return set(re.findall(r"^\w[\w *]*?(\w+)\([^;{]*\)\n\{", source, re.M))
-    return set(_qualified_names(ast.parse(source)))
+    tree = ast.parse(source)
+    names = set(_qualified_names(tree))
+    for node in tree.body:  # A class also has the members of its bases in the same file.
+        for base in map(ast.unparse, node.bases) if isinstance(node, ast.ClassDef) else ():
+            names |= {node.name + name.removeprefix(base) for name in names if name.startswith(f"{base}.")}
+    return names
 
 
 def _qualified_names(scope: ast.AST, prefix: str = "") -> Iterator[str]:
-    """Yield the qualified name of every function and class in ``scope``, such as ``decide`` or ``Class.method``."""
+    """Yield the qualified name of each definition in ``scope``, such as ``decide`` or ``Class.method``."""
     for node in ast.iter_child_nodes(scope):
+        if isinstance(node, ast.Assign | ast.AnnAssign) and isinstance(scope, ast.Module | ast.ClassDef):
+            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+            yield from (prefix + target.id for target in targets if isinstance(target, ast.Name))
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             yield prefix + node.name
             yield from _qualified_names(node, f"{prefix}{node.name}.")
