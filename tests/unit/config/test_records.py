@@ -61,6 +61,14 @@ def test_write_that_a_crash_interrupted_is_completed(path: Path) -> None:
     assert records.read(path, json.loads) == {"web": 2}
 
 
+def test_older_version_that_was_put_back_is_repaired(path: Path) -> None:
+    older = path.read_bytes()
+    records.write(path, b'{"web": 2}')
+    path.write_bytes(older)
+    assert records.read(path, json.loads, is_writer=True) == {"web": 2}
+    assert damage_notices.find([path.parent]) == [Notice(path, Consequence.REPAIRED)]
+
+
 def test_every_flipped_bit_and_every_cut_is_found(path: Path) -> None:
     """A protobuf message stays valid after most of them, so no parser helps."""
     content = LISTING.SerializeToString()

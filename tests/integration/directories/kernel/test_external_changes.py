@@ -13,6 +13,7 @@ import pytest
 
 from hasys.config.state.quarantine import Quarantine
 from hasys.directories import control_protocol
+from hasys.directories.fs.tree import ID_XATTR
 from hasys.directories.storage import ctime_watermark, local_replica, standby_read_only_mount
 from hasys.directories.storage.offline_change_scan import HEARTBEAT_LAG_NS
 from hasys.directories.storage.scratch_layers import OfferedDirectory
@@ -228,7 +229,9 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment
     assert quarantined_contents(n2) == {ORIGINAL}
 
     shut_down(pair)
-    next(n2.path.glob(".hasys/kept-*/books/ledger")).rename(n2.path / "books/ledger.old")
+    kept = next(n2.path.glob(".hasys/kept-*/books/ledger"))
+    assert ID_XATTR not in os.listxattr(kept), "only its replacement has the ID"
+    kept.rename(n2.path / "books/ledger.old")
     n1.start()
     n2.start()
     pair.store.replica_set = pair.store.replica_set.force_primary("n2")
