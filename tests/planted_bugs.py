@@ -1,6 +1,8 @@
 """Check that the tests of CI detect one-line bugs: ``python -m tests.planted_bugs [NAME...]``, as root.
 
 Each bug is planted in a copy of the sources. It counts as detected if a test fails with it and passes without it.
+
+``PAST_FAULTS`` is the table of the data faults that hasys has had. Add a row with each fix of lost or damaged data.
 """
 
 from __future__ import annotations
@@ -28,7 +30,281 @@ class Bug:
     tests: str
 
 
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A data fault that hasys has had, and the bug that brings it back."""
+
+    fixed_in: str
+    effect: str
+    bug: Bug
+
+
+PAST_FAULTS = {
+    "location-acknowledges": Fault(
+        "0.4.0",
+        "A Standby acknowledged a write before it had arrived, and a failover lost it.",
+        Bug(
+            "directories/protocol/receiver_session.py",
+            "if number > self.done and type(message) is not Located:",
+            "if number > self.done:",
+            "sim/test_directories_acknowledgments.py",
+        ),
+    ),
+    "location-numbered-early": Fault(
+        "0.4.0",
+        "The Active's half of that fault, which a Standby of an earlier release still depends on.",
+        Bug(
+            "directories/protocol/change_stream.py",
+            "self.send(Located(link_id, location.parent, location.name))",
+            "self.number += 1; self.send(Located(link_id, location.parent, location.name)); self.number -= 1",
+            "unit/directories/protocol/test_change_stream.py",
+        ),
+    ),
+    "resync-misses-unlink": Fault(
+        "0.4.0",
+        "A replica stayed outdated if a file moved by a link and an unlink during its resync.",
+        Bug(
+            "directories/protocol/resync_sender.py",
+            "self._on_name_lost(change.id, change.parent)",
+            "pass",
+            "sim/test_directories_moves.py",
+        ),
+    ),
+    "remote-rebuild-misses-link": Fault(
+        "0.4.0",
+        "The same happened to the replica at a DR site while the Active worked out what it lacked.",
+        Bug(
+            "directories/protocol/dirty_set_recovery.py",
+            "self._visit_moved_object(change.id, location.parent, location.name)",
+            "pass",
+            "sim/test_directories_scan_moves.py::test_no_move_hides_an_object",
+        ),
+    ),
+    "recreated-file-unlogged": Fault(
+        "0.4.0",
+        "An interrupted resync left zeros in a large file that had moved out of a removed directory.",
+        Bug(
+            "directories/protocol/resync_queue.py",
+            "entry.id not in work or entry.name in self.missing or",
+            "entry.id not in work or",
+            "sim/test_directories_change_map.py::test_file_that_an_interrupted_resync_has_recreated_is_completed",
+        ),
+    ),
+    "size-before-data": Fault(
+        "0.4.0",
+        "A failover just after a write had failed partway left zeros at the end of the file.",
+        Bug(
+            "directories/protocol/primary.py",
+            "state = objects.get_state(id)\n        self.stream.locate(id)",
+            "state = objects.get_state(id)\n        self.stream.locate(id)\n"
+            "        self.stream.send(PutObject(location.parent, location.name, state))",
+            "sim/test_directories_failed_writes.py",
+        ),
+    ),
+    "quarantined-file-keeps-id": Fault(
+        "0.4.0",
+        "A resync omitted a file that had been moved from the quarantine into a replica.",
+        Bug(
+            "directories/storage/resync_backups.py",
+            "_remove_id(os.path.join(backup_path, name))",
+            "pass",
+            "integration/directories/kernel/test_external_changes.py"
+            "::test_a_modified_replica_serves_only_when_a_user_chooses_it",
+        ),
+    ),
+    "duplicate-ids-stay": Fault(
+        "0.4.0",
+        "The same happened to any object that returned to a replica with the ID of its replacement.",
+        Bug(
+            "directories/storage/sole_writer_tracking.py",
+            "return remove_duplicate_ids(directories, self._on_id_read)",
+            "return False",
+            "integration/directories/kernel/test_duplicate_ids.py",
+        ),
+    ),
+    "diskless-primary-drops-peer": Fault(
+        "0.4.0",
+        "A DRBD Primary without a disk marked the only complete replica as outdated when it lost the connection.",
+        Bug(
+            "resources/volume/in_sync_replicas.py",
+            "in_sync = self.relies_on_peer or any(",
+            "in_sync = any(",
+            "unit/resources/test_in_sync_replicas.py",
+        ),
+    ),
+    "interrupted-comparison-passes": Fault(
+        "0.4.0",
+        "An interrupted comparison of a DRBD volume reported identical replicas.",
+        Bug(
+            "workflows/volumes/repair.py",
+            'if _disconnected_nodes({node: state}) or {state["disk"], peer["disk"]} != {UP_TO_DATE}:',
+            "if False:",
+            "unit/workflows/test_replica_comparison.py",
+        ),
+    ),
+    "damaged-log-trusted": Fault(
+        "0.5.0",
+        "A flipped bit in the write-intent log kept acknowledged writes from a Standby that counted as in sync.",
+        Bug(
+            "directories/storage/write_intent_log.py",
+            "(not self._serial or _has_end_entry(raw, offset))",
+            "not self._serial",
+            "unit/directories/test_metadata_and_intent_log.py",
+        ),
+    ),
+    "survivor-replaces-replica": Fault(
+        "0.5.0",
+        "A server on which a recovery once ran replaced the files of a server that had served without it since.",
+        Bug(
+            "reconciler/replicas/directory/message_conversion.py",
+            "if cache.stale:\n        return False",
+            "if cache.stale:\n        return True",
+            "unit/reconciler/test_directory_conversion.py",
+        ),
+    ),
+    "serving-member-yields": Fault(
+        "0.5.0",
+        "In the same case, the server that had served gave up its log, and the service went back to the older data.",
+        Bug(
+            "store/left_behind.py",
+            "if not has_writes or me is None",
+            "if True or me is None",
+            "e2e/two_nodes/test_returning_member.py"
+            "::test_server_of_an_abandoned_recovery_does_not_replace_the_one_that_serves",
+        ),
+    ),
+    "outdated-state-file-trusted": Fault(
+        "0.5.0",
+        "An older version of a state file, such as a replica record, passed for the truth.",
+        Bug(
+            "config/state/records.py",
+            "if copy is not None and copy.serial > version.serial:",
+            "if False:",
+            "unit/config/test_records.py",
+        ),
+    ),
+    "copy-loses-setuid": Fault(
+        "0.5.0",
+        "A replica or another copy lost the setuid and setgid bits of a file when it got its owner.",
+        Bug(
+            "linux/file_attributes.py",
+            "(is_changed or stat.S_IMODE(mode) != stat.S_IMODE(present.st_mode))",
+            "not (is_changed and mode & 0o6000) and stat.S_IMODE(mode) != stat.S_IMODE(present.st_mode)",
+            "integration/directories/kernel/test_same_file.py",
+        ),
+    ),
+    "dirty-pages-are-a-hole": Fault(
+        "0.5.0",
+        "cp copied zeros from a replicated file that another program had mapped.",
+        Bug(
+            "directories/fs/file_io.py",
+            "if is_hole and start != flushed:",
+            "if is_hole and start != flushed and self._context.connection.write_back:",
+            "integration/directories/kernel/test_dirty_pages.py::test_dirty_pages_are_no_hole",
+        ),
+    ),
+    "refused-pages-shown": Fault(
+        "0.5.0",
+        "After a full disk had refused cached writes, a replicated file showed data that no replica had.",
+        Bug(
+            "directories/fs/replicated_write.py",
+            "self._context.drop_cached_pages(self._node, self._offset, self._size)",
+            "pass",
+            "integration/directories/kernel/test_dirty_pages.py::test_pages_that_a_full_disk_has_refused_are_not_shown",
+        ),
+    ),
+    "watermark-ahead-of-ctime": Fault(
+        "0.5.0",
+        "The inspection missed a file that changed within milliseconds after hasys had released the directory.",
+        Bug(
+            "directories/storage/ctime_watermark.py",
+            "time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) > now",
+            "True",
+            "integration/directories/kernel/test_external_changes.py"
+            "::test_change_right_after_the_final_watermark_has_a_later_ctime",
+        ),
+    ),
+    "foreign-mount-ignored": Fault(
+        "0.5.0",
+        "The inspection missed a change from a rescue system whose clock was behind.",
+        Bug(
+            "directories/storage/sole_writer_tracking.py",
+            "count.has_skipped_mount(mark.mount_count)",
+            "False",
+            "integration/directories/kernel/test_external_changes.py"
+            "::test_change_from_a_system_whose_clock_is_behind_is_repaired",
+        ),
+    ),
+    "replica-without-marker": Fault(
+        "0.5.0",
+        "A power loss right after the first sync left a Standby's directory writable during the next boot.",
+        Bug(
+            "directories/storage/metadata_file.py",
+            "if self._on_stored():",
+            "if True:",
+            "integration/directories/kernel/test_changed_groups.py"
+            "::test_new_replica_is_recorded_on_its_node_before_it_is_in_sync",
+        ),
+    ),
+    "damaged-copy-journal-trusted": Fault(
+        "0.5.0",
+        "A damaged journal made an interrupted copy onto a volume count as complete.",
+        Bug(
+            "node/volumes/tree_copy.py",
+            " if journal == _with_checksum(entries) else {}",
+            " if len(entries) % _RECORD.size == 0 else {}",
+            "integration/damage/test_stored_files.py",
+        ),
+    ),
+    "clone-archives": Fault(
+        "0.5.0",
+        "A clone of a whole cluster wrote to the pgBackRest stanza of production.",
+        Bug(
+            "resources/postgresql/backup/ownership.py",
+            "own and recorded and own.isdisjoint(recorded)",
+            "False",
+            "unit/resources/postgresql/backup/test_ownership.py",
+        ),
+    ),
+    "memory-table-excuses-all": Fault(
+        "0.5.0",
+        "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",
+        Bug(
+            "drill/mariadb/server.py",
+            '_find_in_file(_SKIPPED_ROW, work / "server.log") - memory_tables:',
+            'not memory_tables and _find_in_file(_SKIPPED_ROW, work / "server.log"):',
+            "integration/drill/kernel/test_mariadb_replay.py::test_memory_table_excuses_no_row_of_another_table",
+        ),
+    ),
+    "failed-disk-counts": Fault(
+        "0.5.0",
+        "A server whose DRBD disk had failed while it kept serving started from that disk after a reboot.",
+        Bug("resources/volume/in_sync_replicas.py", "yield Seal()", "pass", "unit/resources/test_in_sync_replicas.py"),
+    ),
+    "drain-promotes-lagging": Fault(
+        "0.5.0",
+        "A drain of Redis or MariaDB promoted the destination although the last writes had not arrived.",
+        Bug(
+            "resources/ocf_promotable/follower.py",
+            'if demotion.node not in group.lost_nodes and (required or group.holder == ""):',
+            'if demotion.node not in group.lost_nodes and group.holder == "":',
+            "unit/resources/test_promotable_positions.py",
+        ),
+    ),
+    "unwatched-standby-counts": Fault(
+        "0.5.0",
+        "MariaDB lost commits if its replication link and then the Active failed while the agents were down.",
+        Bug(
+            "placement/promotable_eligibility.py",
+            "builder.drop_standbys(name, resource, standbys)",
+            "pass",
+            "unit/placement/test_promotable_eligibility.py",
+        ),
+    ),
+}
+
 BUGS = {
+    **{name: fault.bug for name, fault in PAST_FAULTS.items()},
     "no-drift-margin": Bug(
         "model/timing.py", "return ttl * (1 + RHO) / (1 - RHO)", "return ttl", "unit/model unit/lease"
     ),
