@@ -207,8 +207,7 @@ class IgnoresPeerReport(Grantor):
 class AlwaysRenewsHolder(Grantor):
     """Renews every held group, regardless of what the peer reports."""
 
-    def _can_renew_grant(self, node: str, group: str) -> bool:
-        return True
+    conditions = tuple(condition for condition in Grantor.conditions if condition.name != "unclaimed")
 
 
 class AggressiveScenario(ArbiterScenario, AggressiveArbiterSimulation):

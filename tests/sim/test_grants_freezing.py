@@ -11,7 +11,6 @@ from itertools import permutations
 import pytest
 
 from hasys.lease.frozen_groups import FrozenGroup
-from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
 from tests.sim.grants.arbiter import AggressiveArbiterSimulation, ArbiterSimulation
 from tests.sim.grants.gateway import GatewaySimulation
@@ -149,7 +148,7 @@ def test_reboot_of_the_standby_ends_the_freeze_with_an_orderly_stop(witness):
 
 
 def test_leader_must_wait_for_the_other_guards(witness, monkeypatch):
-    monkeypatch.setattr(f"{Grantor.__module__}.OBJECTION_TTLS", 0)
+    monkeypatch.setattr("hasys.lease.possible_holders.OBJECTION_TTLS", 0)
     with pytest.raises(Violation, match="was thawed"):
         override_that_ends_with_a_reboot(witness)
 

@@ -11,7 +11,6 @@ from hasys.lease import last_node
 from hasys.lease.grantor import Grantor
 from hasys.lease.group_hold_rules import ReassignmentCondition
 from hasys.lease.policy_change import PolicyRecord
-from hasys.lease.wire import KeepAlive
 from tests.sim.grants.last_node import GROUP, LastNodeSimulation, ScriptedFailures
 from tests.sim.grants.world import Violation
 from tests.sim.seeds import seed_range
@@ -49,8 +48,9 @@ def test_group_of_lost_token_holder_moves_only_after_confirmation(script: str) -
 
 
 class IgnoresOutdatedGuards(Grantor):
-    def _is_mode_outdated(self, keepalive: KeepAlive) -> bool:
-        return False
+    def follow(self, record: PolicyRecord, pair: Collection[str]) -> None:
+        super().follow(record, pair)
+        self.rules = replace(self.rules, has_earlier_steps=False)
 
 
 @pytest.mark.parametrize(("grantor", "keeps_token"), [(Grantor, False), (IgnoresOutdatedGuards, True)])
@@ -76,7 +76,7 @@ def test_random_histories_have_one_holder_and_lose_nothing() -> None:
 class FreesOnExpiry(Grantor):
     def follow(self, record: PolicyRecord, pair: Collection[str]) -> None:
         super().follow(record, pair)
-        self.freed_by = ReassignmentCondition.EXPIRY
+        self.rules = replace(self.rules, freed_by=ReassignmentCondition.EXPIRY)
 
 
 class ForgetsFormerHolders(Grantor):

@@ -367,21 +367,21 @@ def _advance_at_once(*args: Any, earlier_grants_expired: bool) -> PolicyRecord |
 class FreesOnExpiryTooEarly(Grantor):
     """Follows the rules of a majority as soon as the nodes are told to."""
 
-    def set_modes(self, modes: Sequence[Mode], pair: Collection[str]) -> None:
-        super().set_modes(modes, pair)
-        if not modes[0].policy:
-            self.freed_by = ReassignmentCondition.EXPIRY
+    def follow(self, record: PolicyRecord, pair: Collection[str]) -> None:
+        super().follow(record, pair)
+        if not record.mode.policy:
+            self.rules = replace(self.rules, freed_by=ReassignmentCondition.EXPIRY)
 
 
 class TrustsEarlyReports(Grantor):
     """Accepts a report that was sent while a deposed leader could still grant, as with two voters."""
 
     def _is_group_absent_on(self, node: str, group: str) -> bool:
-        has_third_voter, self._has_third_voter = self._has_third_voter, False
+        rules, self.rules = self.rules, replace(self.rules, has_third_voter=False)
         try:
             return super()._is_group_absent_on(node, group)
         finally:
-            self._has_third_voter = has_third_voter
+            self.rules = rules
 
 
 class ConfirmsWithEarlierRights(FastChangingHolder):

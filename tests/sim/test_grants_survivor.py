@@ -175,7 +175,7 @@ def test_node_that_has_missed_a_policy_change_gives_up_its_token() -> None:
     continue_on_n2(pair)
     guard = pair.machines["n2"].guard
     guard.holder.set_mode(mode, guard.time())
-    pair.stores["n2"].grantor.set_modes([mode], pair.nodes)
+    pair.stores["n2"].grantor.follow(PolicyRecord(mode), pair.nodes)
     pair.start_guard("n1", wiped=True)
     pair.assert_stays_active("n2", 12.0)
     assert not pair.disks["n1"]

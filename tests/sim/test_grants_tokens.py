@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.grantor import Grantor, GrantRecord
+from hasys.lease.grantor import Grantor
 from hasys.lease.group_hold_rules import ReassignmentCondition
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect, TokenDropped
+from hasys.lease.possible_holders import GrantRecord
 from hasys.lease.wire import Grant
 from tests.proofs import proves
 from tests.sim.grants.simulation import Components
@@ -89,7 +90,7 @@ class FreesOnExpiry(Grantor):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.freed_by = ReassignmentCondition.EXPIRY
+        self.rules = replace(self.rules, freed_by=ReassignmentCondition.EXPIRY)
 
 
 class AssumesUnreachableHasNoToken(Grantor):

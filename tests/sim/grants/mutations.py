@@ -139,7 +139,7 @@ class ReleaseCancelsEarlierGrants(Grantor):
 class ForgetsOwnGrants(Grantor):
     """Grants a new assignment immediately, regardless of earlier grants."""
 
-    def _grant_expiry_on_other_nodes(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
+    def grant_expiry_on_other_nodes(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
         return float("-inf")
 
 
@@ -156,7 +156,7 @@ class ExpiryFreesUnrevoked(Grantor):
     That holder reports the group as held to the next leader, which then keeps granting it.
     """
 
-    def _is_released_or_fenced(self, node: str, group: str, assignment: GroupAssignment) -> bool:
+    def is_released_or_fenced(self, node: str, group: str, assignment: GroupAssignment) -> bool:
         return True
 
 

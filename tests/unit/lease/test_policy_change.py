@@ -14,7 +14,7 @@ from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Revoke, TokenDropped
 from hasys.lease.holder_state import HolderState, PlannedGroup
-from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, next_mode
+from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord, next_mode
 from hasys.lease.wire import DatagramRefused, KeepAlive
 from hasys.model.errors import Refused
 from hasys.model.timing import PROFILES
@@ -55,17 +55,17 @@ class Leader:
 
 def test_third_server_gets_no_group_before_the_majority_and_blocks_none() -> None:
     leader = Leader(GroupAssignment("n3", 1))
-    leader.grantor.set_modes([SAFE_MODE], PAIR)
+    leader.grantor.follow(PolicyRecord(SAFE_MODE), PAIR)
     with pytest.raises(DatagramRefused, match="other-policy"):
         leader.grants_web("n3", 100, MAJORITY_MODE)
-    leader.grantor.set_modes([LEASES_MODE], PAIR)
+    leader.grantor.follow(PolicyRecord(LEASES_MODE), PAIR)
     assert not any(leader.grants_web(node, 100, LEASES_MODE) for node in PAIR)
     assert not leader.grants_web("n3", 100, MAJORITY_MODE)
-    leader.grantor.set_modes([MAJORITY_MODE], PAIR)
+    leader.grantor.follow(PolicyRecord(MAJORITY_MODE), PAIR)
     assert leader.grants_web("n3", 100, MAJORITY_MODE)
 
     leader = Leader(GroupAssignment("n1", 1))
-    leader.grantor.set_modes([ARBITER_A], PAIR)
+    leader.grantor.follow(PolicyRecord(ARBITER_A), PAIR)
     leader.grants_web("n2", 100, ARBITER_A)
     assert leader.grants_web("n1", 100, ARBITER_A)
 
@@ -74,7 +74,7 @@ def test_grant_to_a_leaving_server_must_expire_before_one_of_the_pair_gets_the_g
     leader = Leader(GroupAssignment("n3", 1))
     assert leader.grants_web("n3", 100, MAJORITY_MODE)
     leader.assignments = Assignments({"web": GroupAssignment("n1", 2, "n3", 1, revoked=True)})
-    leader.grantor.set_modes([LEASES_MODE, MAJORITY_MODE], PAIR)
+    leader.grantor.follow(PolicyRecord(LEASES_MODE, previous=MAJORITY_MODE), PAIR)
     leader.grants_web("n2", 100.1, LEASES_MODE)
     assert not leader.grants_web("n1", 100.1, LEASES_MODE)
     assert leader.grants_web("n1", 102, LEASES_MODE)
@@ -82,7 +82,7 @@ def test_grant_to_a_leaving_server_must_expire_before_one_of_the_pair_gets_the_g
 
 def test_report_without_retained_groups_does_not_free_a_group() -> None:
     leader = Leader(GroupAssignment("n1", 1))
-    leader.grantor.set_modes([LEASES_MODE, MAJORITY_MODE], PAIR)
+    leader.grantor.follow(PolicyRecord(LEASES_MODE, previous=MAJORITY_MODE), PAIR)
     leader.grants_web("n2", 100, MAJORITY_MODE)
     assert not leader.grants_web("n1", 100, LEASES_MODE)
     with pytest.raises(DatagramRefused, match="other-policy"):
