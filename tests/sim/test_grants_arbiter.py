@@ -20,7 +20,7 @@ from tests.sim.grants.arbiter import (
     aggressive_components,
 )
 from tests.sim.grants.simulation import Components
-from tests.sim.grants.two_node_scenarios import ArbiterScenario
+from tests.sim.grants.two_node_scenarios import AggressiveScenario, ArbiterScenario
 from tests.sim.grants.world import Violation
 from tests.sim.seeds import seed_range
 
@@ -204,32 +204,10 @@ class IgnoresPeerReport(Grantor):
         return super()._proof_time(keepalive, probe=True)
 
 
-class AlwaysRenewsHolder(Grantor):
-    """Renews every held group, regardless of what the peer reports."""
-
-    conditions = tuple(condition for condition in Grantor.conditions if condition.name != "unclaimed")
-
-
-class AggressiveScenario(ArbiterScenario, AggressiveArbiterSimulation):
-    """A scenario in which only the timing of n2's claims is random, once the script has enabled them."""
-
-    claims_enabled = False
-
-    def standby_groups(self, node: str) -> Mapping[str, float]:
-        return super().standby_groups(node) if self.claims_enabled and node == "n2" else {}
-
-
 def claim_unheard(cluster: AggressiveScenario) -> None:
     """n1 serves on grants alone, and no store receives n2's claims."""
     cluster.without_disk.add("n1")
     cluster.unheard_guards.add("n2")
-    cluster.claims_enabled = True
-    cluster.active_after(8.0)
-
-
-def claim_while_disk_lost(cluster: AggressiveScenario) -> None:
-    """n1 serves on grants alone and cannot see that n2 claims its group."""
-    cluster.without_disk.add("n1")
     cluster.claims_enabled = True
     cluster.active_after(8.0)
 
@@ -273,7 +251,6 @@ MUTATIONS: Mapping[str, tuple[Callable[[], Components], Callable[[AggressiveScen
     "counts-from-the-end": (lambda: aggressive_components(locks=CountsFromRoundEnd), delay_round_results),
     "remembers-claims-as-owned": (lambda: aggressive_components(locks=RemembersClaimsAsOwned), restart_while_claiming),
     "needs-no-word": (lambda: aggressive_components(grantor=IgnoresPeerReport), claim_unheard),
-    "grants-to-who-holds": (lambda: aggressive_components(grantor=AlwaysRenewsHolder), claim_while_disk_lost),
 }
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
-from tests.sim.grants.arbiter import ArbiterSimulation
+from tests.sim.grants.arbiter import AggressiveArbiterSimulation, ArbiterSimulation
 from tests.sim.grants.state import Assign
 from tests.sim.grants.tokens import TwoNodeSimulation
 
@@ -40,3 +41,12 @@ class TwoNodeScenario(TwoNodeSimulation):
 
 class ArbiterScenario(TwoNodeScenario, ArbiterSimulation):
     """The same cluster under the ``arbiter`` policy."""
+
+
+class AggressiveScenario(ArbiterScenario, AggressiveArbiterSimulation):
+    """A scenario in which only the timing of n2's claims is random, once the script has enabled them."""
+
+    claims_enabled = False
+
+    def standby_groups(self, node: str) -> Mapping[str, float]:
+        return super().standby_groups(node) if self.claims_enabled and node == "n2" else {}
