@@ -84,6 +84,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     group_dependencies.reconcile(builder, name)
     group = builder.groups[name]
     situation, cause = situation_of(group, builder.view)
+    if situation is GroupSituation.GAVE_UP and previous_holder_wait.is_peer_unheard(builder):
+        return
     before = builder.groups[name].assignment
     outcome = ROLE_TABLE[situation, automation_policy_of(group, builder.view)]
     lost_record = builder.nodes[group.assignment.node].record if situation is GroupSituation.LOST else None

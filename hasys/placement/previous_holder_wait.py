@@ -43,6 +43,15 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
     return True
 
 
+def is_peer_unheard(builder: DecisionBuilder) -> bool:
+    """Return whether the new leader of a pair still awaits a guard, which may have taken a group over.
+
+    No group can start before that guard has reported, so a decision loses no time by waiting for it.
+    """
+    is_pair = builder.view.uses_tokens and not builder.view.absent_voter
+    return is_pair and any(builder.get_node_condition(name) is NOT_SEEN_YET for name in builder.nodes)
+
+
 def blocked_phase_for_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Return the Blocked phase if a possible holder prevents the start, or a new leader cannot rule that out yet."""
     phase, _ = phase_of(builder.groups[name], moved=builder.has_new_epoch(name))

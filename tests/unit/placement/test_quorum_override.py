@@ -135,3 +135,16 @@ def test_takeover_is_not_reported_as_blocked_while_the_former_active_boots(leade
     nodes = {**view.nodes, "n1": make_node("n1", NOW - 60.0)}
     view = replace(view, nodes=nodes, groups={"web": web}, uses_tokens=True, two_node_takeover=True)
     assert ("GroupBlocked" in [event.reason for event in decide(view, NOW).events]) is is_blocked
+
+
+@pytest.mark.parametrize(("uses_tokens", "elapsed", "epochs"), [(True, 0.0, []), (True, 5.0, [4]), (False, 0.0, [4])])
+def test_fenced_group_of_a_pair_is_not_restarted_before_the_peer_is_heard(uses_tokens, elapsed, epochs) -> None:
+    """The returning node of a pair is often the new leader, and hears its own guard before the one that took over."""
+    view = make_view({}, Assignment("n1", 3), since=NOW)
+    nodes = {
+        "n1": make_node("n1", NOW + elapsed, released={"web": 3}),
+        "n2": make_node("n2", NOW, last_heard=None, confirmed=None, boot_id=""),
+    }
+    view = replace(view, nodes=nodes, uses_tokens=uses_tokens)
+    assert [assignment.epoch for assignment in new_assignments(view, NOW + elapsed)] == epochs
+    assert epochs or not decide(view, NOW).groups
