@@ -1,4 +1,5 @@
-# `make help` lists the main targets. `make suites` lists those whose description begins with "suite:" or "tool:".
+# `make help` lists the main targets. `make suites` lists those whose description begins with "suite:" or "tool:",
+# and the suites of tools/checks/suites.py.
 VENV   := .venv
 BIN    := $(VENV)/bin
 # The Debian packages for the Python environment, for the demo, and for most tests. Some suites install more.
@@ -20,8 +21,10 @@ HELP   := hasys/manager/help/index.html.gz
 # Without cached bytecode, every process of every test would compile hasys again.
 unexport PYTHONDONTWRITEBYTECODE
 
+TABLE_SUITES := $(shell sed -n 's/^    "\([a-z0-9-]*\)": Suite.$$/\1/p' tools/checks/suites.py)
+
 .DEFAULT_GOAL := help
-.PHONY: test-setup ci-setup quick static web-and-docs $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
+.PHONY: $(TABLE_SUITES) test-setup ci-setup quick static web-and-docs $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
 
 # Prints the targets whose description matches $(1), without the prefix of the description.
 list = awk -F':.*\#\# ' '/^[a-z0-9-]+:.*\#\# / && $(1) {sub(/^(suite|tool): /, "", $$2); printf "  %-18s %s\n", $$1, $$2}' \
@@ -34,6 +37,7 @@ help:  ## list the main targets
 suites:  ## list the suites of `make e2e`, and the development tools
 	@echo 'Suites: make e2e SUITE=NAME, or make NAME'
 	@$(call list,$$2 ~ /^suite: /)
+	@python3 -m tools.checks.suite
 	@echo 'Tools: make NAME'
 	@$(call list,$$2 ~ /^tool: /)
 
@@ -128,117 +132,17 @@ coverage: test-setup  ## tool: record which source files the tests without a clu
 	-@$(FAST) -p tests.coverage_map --timeout 0 $(QUICK) $(INTEGRATION) $(ARGS)
 	@$(BIN)/python -m tests.coverage_map
 
-ALL_SUITES = $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# suite: .*/\1/p' $(MAKEFILE_LIST))
+ALL_SUITES = $(TABLE_SUITES) $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# suite: .*/\1/p' $(MAKEFILE_LIST))
 
 e2e:  ## run one suite, for example SUITE=lab (most need root); without SUITE, list the suites
 	$(if $(filter-out $(ALL_SUITES),$(SUITE)),$(error unknown suite '$(SUITE)'; run 'make suites' for the list))
 	@$(MAKE) --no-print-directory $(or $(SUITE),suites)
 
-sim: $(STAMP)  ## suite: simulate the store in virtual time under every fault (long); ARGS="--minutes 10 --seed 1"
-	@$(BIN)/python -m tests.sim.store $(ARGS)
+$(TABLE_SUITES): $(STAMP)
+	@$(BIN)/python -m tools.checks.suite $@ MAKE="$(MAKE)" PACEMAKER="$(PACEMAKER)" PATRONI="$(PATRONI)" \
+		POSTGRESQL_VERSIONS="$(POSTGRESQL_VERSIONS)"
 
-sim-leases: $(STAMP)  ## suite: simulate the lease protocol in virtual time, with random histories (long)
-	@$(BIN)/python -m tests.sim.grants $(ARGS)
-
-histories: $(STAMP)  ## suite: every simulation of `make test`, with 30 times as many histories (long); TIMES=30
-	@HASYS_TIMES=$(or $(TIMES),30) $(BIN)/pytest -q -n 2 --dist worksteal --timeout 0 tests/sim tests/scenarios $(ARGS)
-
-linearize: test-setup  ## suite: check that real stores are linearizable under faults (long); ARGS="--minutes 10 --seed 1"
-	@$(BIN)/python -m tests.chaos.linearize $(ARGS)
-
-linearize-etcd: test-setup  ## suite: check linearizability with etcd as the store (long); ARGS="--minutes 10 --seed 1"
-	@$(BIN)/python -m tests.chaos.linearize --etcd $(ARGS)
-
-planted-bugs: test-setup  ## suite: the tests must detect one-line bugs in a copy of the sources (root); ARGS="epoch-ignored"
-	@$(BIN)/python -m tests.planted_bugs $(ARGS)
-
-fuzz: $(STAMP)  ## suite: coverage-guided fuzzing of every decoder (long); ARGS="--seconds 600 manifest lease"
-	@$(BIN)/pip install -qq --disable-pip-version-check --no-deps --require-hashes -r tests/fuzz/requirements.txt
-	@$(BIN)/python -m tests.fuzz $(ARGS)
-
-lifecycle: test-setup  ## suite: random faults and operator commands must lose no acknowledged write (root, long); ARGS="--minutes 30 --seed 1"
-	@$(BIN)/python -m tests.e2e.randomized.lifecycle $(ARGS)
-
-chaos: test-setup  ## suite: two or three simultaneous random faults on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
-	@$(BIN)/python -m tests.e2e.randomized.storm $(ARGS)
-
-disasters: test-setup  ## suite: random site outages, WAN failures and operator commands (root, long); ARGS="--minutes 30 --seed 1"
-	@$(BIN)/python -m tests.e2e.randomized.disasters $(ARGS)
-
-restarts: test-setup  ## suite: redundancy must return within 10 s of each graceful member restart (root, long); ARGS="--times 1000 --labs 2"
-	@$(BIN)/python -m tests.e2e.randomized.restarts $(ARGS)
-
-silences: test-setup  ## suite: repeated silent node losses must stay within the failover bound (root, long); ARGS="--times 100 --profile fast"
-	@$(BIN)/python -m tests.e2e.randomized.silences $(ARGS)
-
-endurance: test-setup  ## suite: minutes of each kind of overload must cause no failover (root, long); ARGS="--minutes 10 --only disk"
-	@$(BIN)/python -m tests.e2e.randomized.endurance $(ARGS)
-
-powercuts: test-setup  ## suite: real stores on disks that lose unsynced writes (root, long); ARGS="--times 50"
-	@$(BIN)/python -m tests.chaos.powercuts $(ARGS)
-
-kills: test-setup  ## suite: killing real stores must lose no acknowledged write (long); ARGS="--times 1000"
-	@$(BIN)/python -m tests.chaos.kills $(ARGS)
-
-directories: test-setup  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3 --write-back"
-	@$(BIN)/python -m tests.integration.directories.kernel.random $(ARGS)
-
-databases: test-setup  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1 SWITCHOVERS=500
-	@sh tools/debian.sh mariadb-server
-	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases $(ARGS)
-
-adoption: test-setup  ## suite: repeated and interrupted adoptions from keepalived, Pacemaker and Patroni (root, long); TIMES=20 ARGS="-k patroni"
-	@sh tools/debian.sh $(PACEMAKER) $(PATRONI)
-	@HASYS_TIMES=$(or $(TIMES),20) $(BIN)/pytest -q -s tests/e2e/adoption $(ARGS)
-
-promotable: test-setup  ## suite: random faults of a promotable Redis and MariaDB while a client writes (root, long); TIMES=20 SEED=1
-	@sh tools/debian.sh resource-agents redis-server mariadb-server bc
-	@HASYS_TIMES=$(or $(TIMES),20) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/promotable $(ARGS)
-
-shares: test-setup  ## suite: NFS and Samba clients while their share moves to another node (root)
-	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
-	@$(BIN)/pytest -q tests/e2e/shares $(ARGS)
-
-monitoring: test-setup  ## suite: the alert rules and the dashboard, checked with Prometheus (root)
-	@sh tools/debian.sh prometheus
-	@$(BIN)/pytest -q tests/e2e/monitoring $(ARGS)
-
-MODULES := hasys/modules/library/*/test.yaml
-
-modules: test-setup  ## suite: install modules with the real programs, then kill, move and power them off (root, long); TIMES=5 ARGS="-k redis"
-	@sh tools/debian.sh curl resource-agents dnf rpm ovmf swtpm swtpm-tools $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
-	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/modules $(ARGS)
-
-GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils
-
-arbiter: test-setup  ## suite: the arbiter on real NFS, SMB and S3 servers, in guests (root, QEMU, long); ARGS="-k nfs"
-	@sh tools/debian.sh $(GUESTS) samba smbclient
-	@$(BIN)/pytest -q -s tests/e2e/arbiter $(ARGS)
-
-modules-drbd: test-setup  ## suite: the same faults for modules with their data on DRBD, in guests (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
-	@sh tools/debian.sh $(GUESTS) $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
-	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/vm/test_modules.py $(ARGS)
-
-postgresql: test-setup  ## suite: PostgreSQL replication on real servers: all tests, then random faults (root, long); ARGS="--minutes 10 --seed 1"
-	@sh tools/debian.sh faketime
-	@$(BIN)/pytest -q tests/integration/postgresql/kernel
-	@$(MAKE) --no-print-directory postgresql-faults
-
-postgresql-versions: test-setup  ## suite: the PostgreSQL tests on each major version (root, long); POSTGRESQL_VERSIONS="13 18" ARGS="-m 'not deep'"
-	@sh tools/debian.sh faketime
-	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
-	@sh tools/pgbackrest.sh
-	@failed=; for version in $(POSTGRESQL_VERSIONS); do \
-		[ -d /usr/lib/postgresql/$$version/bin -o -d /opt/hasys-tests/postgresql/$$version ] || \
-			{ failed="$$failed $$version(missing)"; continue; }; \
-		echo "PostgreSQL $$version"; \
-		HASYS_POSTGRESQL=$$version $(BIN)/pytest -q tests/integration/postgresql/kernel \
-			tests/e2e/two_nodes/test_two_nodes_postgresql.py $(ARGS) || failed="$$failed $$version"; \
-	done; [ -z "$$failed" ] || { echo "failed on PostgreSQL$$failed"; exit 1; }
-
-postgresql-faults: test-setup  ## suite: only the random faults of PostgreSQL replication (root, long); ARGS="--minutes 10 --seed 1"
-	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)
-	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
+sdk: $(NODE)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
 OWN_TARGET := $(addprefix tests/e2e/,ansible applications arbiter arm64 browser databases host_networks install manual modules monitoring old_systems oldkernel packages promotable sdk shares vm windows)
@@ -269,87 +173,6 @@ long: test-setup  ## suite: the tests marked long, one at a time: etcd, upgrades
 	@sh tools/debian.sh faketime $(PACEMAKER) $(PATRONI)
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
-two-nodes: test-setup  ## suite: every row of docs/guides/two-servers.md on real nodes (root, long); ARGS="-x"
-	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
-		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py tests/e2e/two_nodes/test_two_nodes_gateway.py $(ARGS)
-
-story: test-setup  ## suite: status, events, alerts and reports must tell the truth about ordinary faults (root, long); ARGS="-k gateway"
-	@$(BIN)/pytest -q -s tests/e2e/story $(ARGS)
-
-observers: test-setup  ## suite: three voters and eight observers, which only run groups (root, long); ARGS="-x"
-	@$(BIN)/pytest -q -s tests/e2e/membership/test_observers.py $(ARGS)
-
-many-groups: test-setup  ## suite: 256 groups, and the loss of the node that runs half of them (root, long); ARGS="-x"
-	@$(BIN)/pytest -q -s tests/e2e/failover/test_many_groups.py $(ARGS)
-
-upgrade: test-setup  ## suite: rolling upgrade with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
-	@$(BIN)/pytest -q -s tests/e2e/upgrade $(ARGS)
-
-etcd: test-setup  ## suite: etcd as the store: engine, simulation, commands, linearizability, faults and migration (root, long)
-	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/integration/cli/test_etcd.py \
-		tests/e2e/etcd/test_etcd.py tests/e2e/etcd/test_etcd_separate_network.py \
-		tests/e2e/etcd/test_etcd_edge_cases.py tests/e2e/etcd/test_etcd_migration.py $(ARGS)
-	@$(BIN)/python -m tests.chaos.linearize --etcd
-	@$(MAKE) matrix-etcd
-
-matrix-etcd: test-setup  ## suite: the failover tests with etcd as the store (root, long); ARGS="-x"
-	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/e2e/failover/test_failover_loss.py tests/e2e/failover/test_failover_processes.py \
-		tests/e2e/failover/test_public_network.py tests/e2e/matrix $(ARGS)
-
-matrix: test-setup  ## suite: every test that proves a row of docs/development/matrix.md (root, long); ARGS="-x"
-	@$(BIN)/python -m tests.e2e.matrix $(ARGS)
-
-install-test: test-setup  ## suite: install, use and remove the packages on bare Debian machines (root, long); ARGS="--suite trixie"
-	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
-	@$(BIN)/python -m tools.packages --reuse deb
-	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
-
-package-test: test-setup  ## suite: install, upgrade and remove hasys and hasys-python with apt and dnf (root, micromamba, long)
-	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils rpm createrepo-c
-	@$(BIN)/python -m tools.packages --reuse deb rpm python
-	@$(BIN)/pytest -q -s tests/e2e/packages $(ARGS)
-
-arm64: test-setup  ## suite: a failover of two emulated nodes that run the ARM64 packages (root, QEMU, micromamba, long)
-	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils qemu-system-arm kmod cpio
-	@$(BIN)/python -m tools.packages --reuse deb python --machine aarch64
-	@$(BIN)/pytest -q -s tests/e2e/arm64 $(ARGS)
-
-manual: test-setup  ## suite: run the commands of the tutorial and the guides on Debian machines (root, long); ARGS="-k backup"
-	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
-	@$(BIN)/python -m tools.packages --reuse deb
-	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
-
-applications: test-setup  ## suite: protect real applications on two Debian servers (root, micromamba, long); ARGS="-k wordpress"
-	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
-	@sh tools/compose.sh
-	@$(BIN)/python -m tools.packages --reuse deb
-	@$(BIN)/pytest -q -n 2 --dist load --maxschedchunk 1 tests/e2e/applications $(ARGS)
-
-host-networks: test-setup  ## suite: firewalld, ufw, NetworkManager, systemd-networkd, Docker; bonds, VLANs and bridges (root, long)
-	@sh tools/debian.sh $(GUESTS) dpkg-dev elfutils
-	@$(BIN)/python -m tools.packages --reuse deb
-	@$(BIN)/pytest -q -s tests/e2e/host_networks tests/e2e/vm/test_stacked_interfaces.py $(ARGS)
-
-old-systems: test-setup  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
-	@sh tools/debian.sh $(GUESTS)
-	@sh tools/guest-python.sh
-	@sh tools/glibc.sh
-	@$(BIN)/pytest -q tests/e2e/old_systems $(ARGS)
-
-vm-test: test-setup  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
-	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils qemu-utils qemu-block-extra
-	@$(BIN)/python -m tools.packages --reuse deb
-	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
-
-oldkernel: test-setup  ## suite: failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, micromamba, long); ARGS="-k legacy"
-	@sh tools/debian.sh $(GUESTS)
-	@sh tools/guest-python.sh
-	@HASYS_VM_BOOT=$${HASYS_VM_BOOT:-900} $(BIN)/pytest -q -s tests/e2e/oldkernel $(ARGS)
-
-selinux: test-setup  ## suite: failover and 'hasys doctor' under SELinux and AppArmor, in guests (root, long)
-	@sh tools/debian.sh $(GUESTS) mariadb-client
-	@$(BIN)/pytest -q -s tests/e2e/vm/test_selinux.py $(ARGS)
-
 bench: test-setup  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"
 	@sh tools/debian.sh pacemaker corosync pacemaker-cli-utils resource-agents
 	@$(BIN)/python -m bench.failover $(ARGS)
@@ -371,46 +194,12 @@ proto-check: $(STAMP)  ## tool: check that the generated code is up to date
 korean: $(INSTALLED)  ## tool: add new messages to the Korean catalog, hasys/locale/ko.po, and compile it
 	@$(BIN)/python -m tools.messages
 
-pythons: test-setup  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
-	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py pythons
-
-NEWEST_PYTHON = $(shell sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml | tail -n 1)
-NEWEST_PREFIX = /opt/hasys-tests/python/$(NEWEST_PYTHON)
-
-newest-python:  ## suite: the same with only the newest supported Python, from conda-forge (root, micromamba); HASYS_TEST_PATHS=tests/unit
-	@[ -x $(NEWEST_PREFIX)/bin/python ] || micromamba create -q -y -p $(NEWEST_PREFIX) -c conda-forge python=$(NEWEST_PYTHON)
-	@$(MAKE) --no-print-directory pythons PYTHON=$(NEWEST_PREFIX)/bin/python
-
-lowest newest: test-setup
-	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py $@
-
-lowest:  ## suite: the fast tests and demo with the lowest dependency versions that pyproject.toml allows (root, long)
-newest:  ## suite: the fast tests and demo with the newest dependency versions (root, long)
-
-pips: $(STAMP)  ## suite: install the lock file offline with each pip since 22.0 (long)
-	@$(BIN)/python tools/compat_matrix.py pips
-
 lock:  ## tool: pin every dependency, with hashes
 	@sh tools/lock.sh
 
 packages: $(STAMP)  ## build the wheel, sdist, .deb and .rpm in dist/; ARGS="deb --machine aarch64"
 	@sh tools/debian.sh git rpm lintian elfutils
 	@$(BIN)/python -m tools.packages $(ARGS)
-
-sdk: test-setup $(NODE)  ## suite: build the Python, Node.js and Go clients in dist/, and run their examples on a cluster (root)
-	@sh tools/debian.sh golang-go golang-google-grpc-dev golang-google-protobuf-dev golang-gopkg-yaml.v3-dev
-	@VENV="$(abspath $(VENV))" sh tools/sdk.sh
-	@$(BIN)/pytest -q tests/e2e/sdk $(ARGS)
-
-wine: test-setup  ## suite: the command line, a witness and the web manager with Python for Windows, under Wine (root, long)
-	@$(BIN)/mypy --platform win32 --follow-imports silent hasys/portable
-	@$(BIN)/python -m tools.packages --reuse wheel
-	@VENV=$(VENV) sh tools/wine.sh dist/windows/*.whl
-	@$(BIN)/pytest -q tests/e2e/windows $(ARGS)
-
-ansible: test-setup  ## suite: build the Ansible collection in dist/, and run its playbooks on lab machines (root, long)
-	@VENV="$(abspath $(VENV))" sh tools/ansible.sh
-	@$(BIN)/pytest -q tests/e2e/ansible $(ARGS)
 
 # The web manager's user interface is built with this machine's Node.js, or with one that is installed in .venv.
 web web-check sdk web/node_modules/.package-lock.json: export PATH := $(abspath $(BIN)):$(PATH)

@@ -20,6 +20,7 @@ from hasys.model.errors import ConfigRefused
 from tests import ROOT
 from tests.proofs import proofs
 from tests.support.cli.command_parsing import usage_errors
+from tools.checks.suites import SUITES
 
 TEST_REFERENCE = re.compile(r"`(tests/[\w./-]+?\.(?:py|txt))(?:::(\w+))?`")
 LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
@@ -243,6 +244,6 @@ def test_commands_after_a_prompt_parse(page: Path) -> None:
 
 @pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))
 def test_referenced_make_targets_exist(page: Path) -> None:
-    targets = set(re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M))
+    targets = {*re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M), *SUITES}
     referenced = {m[1] for line in _code_snippets(page) if (m := re.match(r"make ([a-z0-9-]+)", line))}
     assert referenced <= targets

@@ -14,7 +14,7 @@ import pytest
 
 from tests import ROOT, sample, smoke
 from tests.proofs import proofs
-from tests.support.makefile import PytestRun, dry_run, pytest_runs
+from tests.support.makefile import PytestRun, documented_targets, dry_run, pytest_runs
 
 CI_TARGETS = re.findall(r"^make (\S+)", (ROOT / ".ci/run").read_text("utf-8"), re.M)
 VM_ONLY_CLAIMS = {"row-32"}
@@ -74,7 +74,7 @@ def test_make_test_needs_no_root_and_no_server() -> None:
 
 
 def test_every_test_target_is_part_of_ci_or_make_test_all() -> None:
-    documented = set(re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
+    documented = set(documented_targets())
     traced = subprocess.run(
         ["make", "--dry-run", "--always-make", "--trace", *CI_TARGETS, "test-all"],
         cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8"}, capture_output=True, text=True, check=True,
@@ -92,8 +92,7 @@ def test_make_e2e_runs_the_named_suite_or_lists_the_suites() -> None:
     assert "tests/e2e/shares" in make("--dry-run", "e2e", "SUITE=shares").stdout
     assert "unknown suite 'clean'" in make("--dry-run", "e2e", "SUITE=clean").stderr
     listed = re.findall(r"^  (\S+) ", make("e2e").stdout + make("help").stdout, re.M)
-    documented = re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M)
-    assert sorted([*listed, "help"]) == sorted(documented)
+    assert sorted([*listed, "help"]) == sorted(documented_targets())
 
 
 def test_every_randomized_test_program_is_started_by_make_test_all() -> None:

@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 
 from tests import ROOT
+from tools.checks.suites import SUITES
 
 
 def _run(*command: str) -> str:
@@ -23,6 +24,10 @@ def _run(*command: str) -> str:
     result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout
+
+
+def documented_targets() -> list[str]:
+    return [*re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M), *SUITES]
 
 
 @cache

@@ -12,6 +12,7 @@ from pathlib import Path
 from tools.checks.results import Sources, committed_sources, list_changes
 from tools.checks.runner import Runner
 from tools.checks.steps import KINDS
+from tools.checks.suite import is_dry_run
 
 
 def main() -> int:
@@ -26,8 +27,8 @@ def main() -> int:
     names = options.steps or list(steps)
     if unknown := [name for name in names if name not in steps]:
         parser.error(f"unknown step '{unknown[0]}'; choose from {', '.join(steps)}")
-    flags = os.environ.get("MAKEFLAGS", "").split(" ")
-    if "n" in flags[0] and not flags[0].startswith("-"):  # 'make --dry-run' starts this program too.
+    if is_dry_run():
+        flags = os.environ["MAKEFLAGS"].split(" ")
         runner, trace = Runner(root, Sources("0", ""), options.kind, steps, options.make), {"--trace"} & set(flags)
         return 0 if all(runner.call_make(name, f"-{flags[0]}", *trace) for name in names) else 1
     if (sources := committed_sources(root)) is None:

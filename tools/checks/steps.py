@@ -9,6 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tools.checks.results import Sources, StepLog, committed_sources, results_dir
+from tools.checks.suites import SUITES
 
 CI = {step: step for step in ("web-and-docs", "integration", "lab", "browser", "overload")}
 """What CI runs after ``make test``."""
@@ -48,30 +49,11 @@ USE_PACKAGES = frozenset({"package-test", "manual", "applications", "wine", "sdk
 """The steps that run one after another, because they share the files in dist/."""
 
 ROTATION = {
-    **{
-        suite: suite
-        for suite in (
-            "deep", "long", "matrix-etcd", "databases", "shares", "arbiter", "monitoring", "modules", "sdk", "ansible",
-            "install-test", "manual", "vm-test", "package-test", "arm64", "selinux", "wine", "directories",
-            "postgresql-versions", "oldkernel", "promotable", "host-networks", "sim", "sim-leases", "pythons", "lowest",
-            "newest", "pips", "old-systems", "planted-bugs", "newest-python", "applications", "story",
-        )
-    },
-    "histories": "histories TIMES=30 HASYS_TIMES=30",
-    "lifecycle": "lifecycle ARGS='--minutes 20 --seed {seed}'",
+    "deep": "deep",
+    "long": "long",
+    **{name: f"{name} {suite.rotation}".strip() for name, suite in SUITES.items() if suite.rotation is not None},
     "lifecycle-lasting": "lifecycle ARGS='--lasting --minutes 20 --seed {seed}'",
-    "chaos": "chaos ARGS='--minutes 2 --seed {seed}'",
-    "disasters": "disasters ARGS='--minutes 2'",
-    "restarts": "restarts ARGS='--times 12'",
-    "silences": "silences ARGS='--times 10'",
-    "endurance": "endurance ARGS='--minutes 0.5'",
-    "postgresql-faults": "postgresql-faults ARGS='--minutes 2 --seed {seed}'",
-    "linearize": "linearize ARGS='--minutes 1 --seed {seed}'",
-    "linearize-etcd": "linearize-etcd ARGS='--minutes 1 --seed {seed}'",
-    "kills": "kills ARGS='--times 20 --seed {seed}'",
-    "powercuts": "powercuts ARGS='--times 10 --seed {seed}'",
-    "fuzz": "fuzz ARGS='--seconds 10'",
-}  # fmt: skip
+}
 
 SIZES = {
     "TIMES": "2", "HASYS_TIMES": "2", "SWITCHOVERS": "10", "HASYS_MOVES": "6", "HASYS_ARCHIVE_MOVES": "6",
