@@ -5,71 +5,20 @@ Every step of every history checks that one node at most serves a group. Under `
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
 from hasys.lease.gateway_rights import GatewayRights
 from hasys.model.node_fault import NodeFault
 from tests.proofs import proves
-from tests.sim.grants.arbiter import ArbiterSimulation, ArbiterThread
+from tests.sim.grants.arbiter import ArbiterSimulation
 from tests.sim.grants.gateway import GatewayComponents, GatewaySimulation
 from tests.sim.grants.gateway_scenario import GatewayScenario
 from tests.sim.grants.two_node_scenarios import ArbiterScenario
 from tests.sim.grants.world import Violation
+from tests.sim.grants.yields import Yielding
 from tests.sim.seeds import seed_range
 
 pytestmark = proves("S1a")
-
-
-class Yielding:
-    """Lets the nodes in ``broken`` yield as soon as the protocol allows it, even while a leader answers."""
-
-    fault, withdrawal_probability = NodeFault.DISK, 0.0
-
-    def __init__(self, *args, **kwargs):
-        self.broken, self.arbiter_locks, self.yield_count = set(), {}, 0
-        super().__init__(*args, **kwargs)
-        self.check_guards()
-
-    def thread_class(self, simulation, guard):
-        self.arbiter_locks[guard.node] = ArbiterThread(simulation, guard).locks
-
-    def policy_of(self, node):
-        return self.arbiter_locks.get(node) or self.processes[node].rights
-
-    def check_guards(self):
-        for node in self.nodes:
-            if guard := self.machines[node].guard:
-                guard.execute(partial(self.step_aside, guard))
-        self.later(self.ttl / 4, self.check_guards)
-
-    def step_aside(self, guard):
-        policy, is_broken = self.policy_of(guard.node), guard.node in self.broken
-        policy.yields.ready = set(self.groups)
-        policy.yields.fault = self.fault if is_broken else NodeFault.NONE
-        policy.yields.broken = guard.holder.tokens().keys() - guard.holder.overrides().keys() if is_broken else set()
-        for group in sorted(policy.yields.broken & guard.holder.held_groups().keys()):
-            if policy.can_yield(group, guard.time()):
-                self.yield_count += 1
-                yield from guard.apply_effects(policy.yields.begin(group, "broken"))
-        for group in sorted(policy.yields.completed()):
-            if self.world.rng.random() < self.withdrawal_probability:  # Safety must not depend on the moment.
-                policy.yields.end(group)
-                policy.interrupted.add(group)
-
-    def inject_fault(self):
-        rng = self.world.rng
-        self.fault, self.withdrawal_probability = (
-            rng.choice((NodeFault.DISK, NodeFault.SERVICE)),
-            rng.choice((0.0, 0.4)),
-        )
-        node = rng.choice(self.nodes)
-        self.broken.add(node)
-        self.later(rng.uniform(0.5, 4.0) * self.ttl, partial(self.broken.discard, node))
-        if rng.random() < 0.5:
-            self.link(node)
-        super().inject_fault()
 
 
 class GatewayHistory(Yielding, GatewaySimulation):

@@ -85,9 +85,7 @@ class LastNodeSimulation(PolicyChangeSimulation):
 
     def run_agent(self, node: str) -> None:
         super().run_agent(node)
-        guard, (step, mode) = self.guard_of(node), self.saved[node]
-        if guard.alive and (guard.holder.policy, guard.holder.stage) != (mode.policy, mode.stage):
-            guard.execute(lambda: self.apply_step(guard, PolicyRecord(mode, step)))  # Also if nobody awaits it.
+        self.apply_saved_step(node)
 
     def read_state(self, node: str) -> ClusterState | None:
         state = super().read_state(node)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from hasys.config import ARBITER
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.store.cluster_policy import may_transfer_replica_records
 from tests.sim.grants.world import Violation
@@ -82,6 +81,13 @@ class Replicas:
             is_owned = record.mode != MAJORITY_MODE and (self.stored.is_owned or self.stored.primary == assigned)
             self.stored = replace(self.stored, is_owned=is_owned)
 
+    def continue_on(self, survivor: str) -> None:
+        """Make the survivor's replica the only one in sync. The operator gives up what the peer wrote alone."""
+        self.acknowledged, self.values[peer_of(survivor)] = self.values[survivor], -1
+        self.unreported.clear()
+        self.seized.clear()
+        self.cached[survivor] = self.stored = _Record(frozenset({survivor}), survivor, is_owned=True)
+
     # ------------------------------------------------------------------ One node's agent and worker
     def step(self, node: str) -> None:
         simulation = self.simulation
@@ -102,7 +108,7 @@ class Replicas:
             self.values[node] = self.values[peer_of(node)] = self.acknowledged = self.values[node] + 1
             if has_leader and node not in self.unreported and self.stored.primary == node:
                 self.cached[node] = self.stored = replace(self.stored, in_sync=frozenset(PAIR))
-                self._set_standalone(node, standalone=False)
+                self.simulation.set_standalone(node, self.group, standalone=False)
         elif self._drop_peer(node, has_leader=has_leader):
             self.values[node] = self.acknowledged = self.values[node] + 1
 
@@ -146,7 +152,7 @@ class Replicas:
         """Return whether the node may acknowledge a write that the other replica lacks."""
         if node in self.unreported or peer_of(node) not in self.cached[node].in_sync:
             return True
-        if not self._set_standalone(node, standalone=True):
+        if not self.simulation.set_standalone(node, self.group, standalone=True):
             return False
         if has_leader and self.stored.primary == node:
             self.cached[node] = self.stored = replace(self.stored, in_sync=frozenset({node}))
@@ -154,10 +160,6 @@ class Replicas:
         if not has_leader and self._owns(node):
             self.unreported.add(node)
         return node in self.unreported
-
-    def _set_standalone(self, node: str, *, standalone: bool) -> bool:
-        holder = self.simulation.guard_of(node).holder
-        return holder.policy != ARBITER or holder.claim_table.set_standalone(self.group, standalone)
 
     def _can_replicate(self) -> bool:
         simulation = self.simulation

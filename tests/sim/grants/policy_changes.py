@@ -178,6 +178,7 @@ class PolicyChangeSimulation(ArbiterSimulation):
     """One random history. The seed also selects the mode in which the cluster begins."""
 
     fault_profiles = CHANGE_PROFILES
+    targets: Sequence[Mode] = TARGETS
     agent_interval = 0.15
     """The longest time between two steps of an agent, in TTLs."""
 
@@ -205,7 +206,7 @@ class PolicyChangeSimulation(ArbiterSimulation):
         self.mode_files = dict(self.saved)
 
     def choose_initial_mode(self) -> Mode:
-        return self.world.rng.choice(TARGETS)
+        return self.world.rng.choice(self.targets)
 
     def initial_state(self) -> ClusterState:
         return PolicyState(timing=self.timing, ttl_max=self.ttl, policy=PolicyRecord(self.initial_mode))
@@ -233,12 +234,20 @@ class PolicyChangeSimulation(ArbiterSimulation):
         if wiped:
             self.saved[name] = self.mode_files[name]
         TwoNodeSimulation.start_guard(self, name, wiped=wiped)
-        self.start_arbiter(self.guard_of(name), self.mode_files[name][1])
+        self.start_tiebreaker(self.guard_of(name), self.mode_files[name][1])
 
-    def start_arbiter(self, guard: Guard, mode: Mode) -> None:
+    def start_tiebreaker(self, guard: Guard, mode: Mode) -> None:
         if mode.policy == ARBITER:
             view = _OneDisk(self, self.arbiter_disks[mode.settings["arbiter"]])
             self.threads[guard.node] = StoppableArbiterThread(cast(ArbiterSimulation, view), guard)
+
+    def can_arm(self, node: str) -> bool:
+        return self.threads[node].locks.up_to_date
+
+    def set_standalone(self, node: str, group: str, *, standalone: bool) -> bool:
+        """Return whether the peer can no longer take the group over, as the guard answers its agent."""
+        holder = self.guard_of(node).holder
+        return holder.policy != ARBITER or holder.claim_table.set_standalone(group, standalone)
 
     def guard_of(self, node: str) -> Guard:
         guard = self.machines[node].guard
@@ -263,7 +272,8 @@ class PolicyChangeSimulation(ArbiterSimulation):
         for store in cast(list[ReconfigurableStore], self.leaders()):
             followers = [name for name in store.others if store.votes_count(name) and is_linked(store.name, name)]
             is_newest = store.disk.term == max(self.stores[name].disk.term for name in (store.name, *followers))
-            if followers and is_newest and store.leadership_proof() and is_linked(node, store.name):
+            has_majority = len(followers) + 1 >= store.majority
+            if has_majority and is_newest and store.leadership_proof() and is_linked(node, store.name):
                 return store
         return None
 
@@ -290,6 +300,12 @@ class PolicyChangeSimulation(ArbiterSimulation):
         elif record.previous is not None and node not in record.confirmed:
             guard.execute(lambda: self.apply_step(guard, record))
 
+    def apply_saved_step(self, node: str) -> None:
+        """Make the guard follow its agent's step, even if no leader awaits the confirmation."""
+        guard, (step, mode) = self.guard_of(node), self.saved[node]
+        if guard.alive and (guard.holder.policy, guard.holder.stage) != (mode.policy, mode.stage):
+            guard.execute(lambda: self.apply_step(guard, PolicyRecord(mode, step)))
+
     def apply_step(self, guard: Guard, record: PolicyRecord) -> Iterator[None]:
         holder, node, previous_policy = guard.holder, guard.node, guard.holder.policy
         if self.saved[node][0] != record.step:
@@ -300,10 +316,10 @@ class PolicyChangeSimulation(ArbiterSimulation):
             return
         if holder.policy != previous_policy:
             guard.run_dir.up_to_date = False
-            self.start_arbiter(guard, record.mode)
+            self.start_tiebreaker(guard, record.mode)
         yield from guard.apply_effects(effects)
         is_arming = record.mode.stage == DISARMED and record.target == replace(record.mode, stage="")
-        if holder.find_mode_obstacle(guard.time()) or (is_arming and not self.threads[node].locks.up_to_date):
+        if holder.find_mode_obstacle(guard.time()) or (is_arming and not self.can_arm(node)):
             return
         if all(replicas.is_known_to_store(node) for replicas in self.data.values()):
             self.write_policy(self.leader_for(node), lambda stored: stored.with_report(node, record.step, ""))
@@ -344,7 +360,7 @@ class PolicyChangeSimulation(ArbiterSimulation):
                 return SetWitness(ThirdMember.VOTING)
             third = ThirdMember.READY
         expired = store.grantor.have_earlier_grants_expired(store.time())
-        result = self.parts.advance(record, set(PAIR), third, earlier_grants_expired=expired)
+        result = self.parts.advance(record, set(filter(store.votes_count, PAIR)), third, earlier_grants_expired=expired)
         if result is Wait.REMOVAL and store.name == WITNESS:
             successor = self.stores[self.world.rng.choice(PAIR)]
             successor.execute(successor.campaign)
@@ -360,7 +376,7 @@ class PolicyChangeSimulation(ArbiterSimulation):
             self.write_policy(store, partial(PolicyRecord.aim_at, target=target, member=member))
 
     def request_change(self, name: str) -> None:
-        self.aim_at(self.world.rng.choice([mode for mode in TARGETS if mode != self.record.mode]))
+        self.aim_at(self.world.rng.choice([mode for mode in self.targets if mode != self.record.mode]))
 
     def undo(self, name: str) -> None:
         if self.record.origin is not None:
