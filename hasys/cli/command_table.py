@@ -148,10 +148,10 @@ DATA_COMMANDS = {
         msg("help_summary.data_restore", "Restore a group or single files from a backup."),
     ),
     "status": _command(
-        "data.replicas:status", _REPLICAS, msg("help_summary.data_status", "Show whether each replica is in sync.")
+        "replica_status:status", _REPLICAS, msg("help_summary.data_status", "Show whether each replica is in sync.")
     ),
     "verify": _command(
-        "data.replicas:verify", _REPLICAS, msg("help_summary.data_verify", "Compare the content of the replicas.")
+        "replica_status:verify", _REPLICAS, msg("help_summary.data_verify", "Compare the content of the replicas.")
     ),
     "rebuild": _command(
         "replica:rebuild",

@@ -10,7 +10,7 @@ from hasys.directories.clone.location import run_uncovered
 from hasys.model.data_restore import partly_restored_message
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster import persistent_object_cache
-from hasys.restore.marker import read_marker
+from hasys.resources.replicated_directory.restore_marker import read_marker
 from hasys.v1 import objects_pb2 as pb
 
 

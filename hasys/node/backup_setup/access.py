@@ -18,8 +18,8 @@ from hasys.model.backup_setup import Access, EntryPage, Envelope
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.backup_setup import databases, sftp
-from hasys.node.backup_setup.transfer import open_envelope
 from hasys.node.recovery.backup_encryption import MIN_PASSPHRASE_LENGTH
+from hasys.node.secret_transfer import open_envelope
 from hasys.util import backup_secrets
 from hasys.util.backup_secrets import DATABASE_PASSPHRASE, PASSPHRASE, REPOSITORY, SSH_KEY
 

@@ -7,7 +7,8 @@ from functools import partial
 from hasys.api.schema.node_steps import backup_setup_steps as steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.config import NodeConfig
-from hasys.node.backup_setup import access, databases, inspection, packages, sftp, shared_directory, transfer
+from hasys.node import secret_transfer as transfer
+from hasys.node.backup_setup import access, databases, inspection, packages, sftp, shared_directory
 
 
 def get_handlers(config: NodeConfig) -> Handlers:

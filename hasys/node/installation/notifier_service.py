@@ -15,7 +15,7 @@ from hasys.manager.protection.peers import fetch_certificate
 from hasys.model.backup_setup import Envelope
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.backup_setup import transfer
+from hasys.node import secret_transfer as transfer
 from hasys.node.installation.manager_systemd_units import (
     NOTIFIER_DIR,
     NOTIFIER_SERVICE,

@@ -37,7 +37,7 @@ from hasys.reconciler.restores.job import Job
 from hasys.reconciler.restores.software import Software
 from hasys.reconciler.restores.stamps import Stamps
 from hasys.resources.driver import State
-from hasys.restore.marker import read_marker, read_stamp, write_marker
+from hasys.resources.replicated_directory.restore_marker import read_marker, read_stamp, write_marker
 from hasys.restore.procedure import ForeignMarker, carry_out, choose_marker
 from hasys.restore.records import Copy
 from hasys.restore.workspace import Workspace

@@ -21,7 +21,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_restore import SoftwareRequest, software_pending_message
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.restores.context import RestoreContext
-from hasys.restore.marker import read_stamp
+from hasys.resources.replicated_directory.restore_marker import read_stamp
 from hasys.util import async_commands
 from hasys.util.commands import UNTIL_STALLED, untranslated_environment
 from hasys.util.files import read_or_empty

@@ -13,7 +13,7 @@ from hasys.model.data_restore import DatabaseStamp, Stamp
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS
 from hasys.reconciler.restores.context import RestoreContext
-from hasys.restore.marker import write_stamp
+from hasys.resources.replicated_directory.restore_marker import write_stamp
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:

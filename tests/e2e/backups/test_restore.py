@@ -18,7 +18,7 @@ from hasys.lab.cluster import CommandFailed, application_manifest, group_manifes
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.model.data_restore import BEGUN, CHANGING
-from hasys.restore.marker import read_marker, read_stamp
+from hasys.resources.replicated_directory.restore_marker import read_marker, read_stamp
 from hasys.util.files import read_or_empty
 from hasys.util.waiting import wait_until
 from tests.e2e.install.bare_machine import CommandResult

@@ -13,7 +13,7 @@ from hasys.lab import database
 from hasys.lab.cluster import application_manifest
 from hasys.lab.shell import until
 from hasys.model.data_restore import INSTALLING
-from hasys.restore.marker import read_marker
+from hasys.resources.replicated_directory.restore_marker import read_marker
 from hasys.util.files import read_or_empty
 from hasys.util.waiting import wait_until
 from tests.support.backups.lab import set_up_backups

@@ -23,7 +23,8 @@ from hasys.cli.commands.data.dialog import TerminalDialog
 from hasys.config import NodeConfig
 from hasys.model.backup_setup import Access, Envelope, NodeFacts
 from hasys.model.errors import NotFound, Refused
-from hasys.node.backup_setup import access, inspection, sftp, transfer
+from hasys.node import secret_transfer as transfer
+from hasys.node.backup_setup import access, inspection, sftp
 from hasys.node.backup_setup.steps import get_handlers
 from hasys.node.doctor.backups import check_repository
 from hasys.node.step_runner import run_step

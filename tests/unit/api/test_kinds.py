@@ -83,7 +83,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
-        "cli/commands/data/replicas.py",
+        "cli/commands/replica_status.py",
         "workflows/protection/group_change/checks.py",
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
         "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
@@ -95,7 +95,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/installation/rollback.py",
     ),
     "PostgreSQL": (
-        "cli/commands/data/replicas.py",
+        "cli/commands/replica_status.py",
         # Databases and directories are backed up with different tools.
         "workflows/data/", "node/backup_setup/", "cli/commands/protect/backup_offer.py",
         "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/preparation.py",
@@ -118,7 +118,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/restores/gate.py", "reconciler/restores/stamps.py", "workflows/restores/",
     ),
     "ReplicatedDirectory": (
-        "cli/commands/data/replicas.py",
+        "cli/commands/replica_status.py",
         "workflows/data/", "cli/commands/protect/backup_offer.py", "reconciler/backups/host.py",
         "node/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",

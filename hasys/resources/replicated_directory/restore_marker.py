@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from hasys.directories.paths import RESTORE_MARKER
 from hasys.model.data_restore import CHANGING, Marker, Source, Stamp
-from hasys.restore.objects import opened
 from hasys.util import dataclass_json
 
 _STAMP = "trusted.hasys_restored"
@@ -31,7 +32,7 @@ def read_marker(path: str) -> Marker | None:
 
 def write_marker(path: str, marker: Marker | None) -> None:
     """Set or remove the marker durably on all in-sync replicas. Raises ``OSError``."""
-    with opened(None, path) as root:
+    with _opened(path) as root:
         if marker is None:
             os.removexattr(root, RESTORE_MARKER)
         else:
@@ -54,6 +55,15 @@ def read_stamp(path: str) -> Stamp:
 
 def write_stamp(path: str, stamp: Stamp) -> None:
     """Set the stamp durably on all in-sync replicas. Raises ``OSError``."""
-    with opened(None, path) as root:
+    with _opened(path) as root:
         os.setxattr(root, _STAMP, dataclass_json.encode(stamp))
         os.fsync(root)
+
+
+@contextmanager
+def _opened(path: str) -> Iterator[int]:
+    root = os.open(path, os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        yield root
+    finally:
+        os.close(root)
