@@ -23,8 +23,10 @@ _REPLICAS = msg("help_section.replicas", "Replication")
 
 
 def _command(location: str, section: str = "", summary: str = "") -> LazyCommand:
+    """``location`` is ``module:attribute``. Only the module of a feature is given with its full name."""
     module, _, attribute = location.partition(":")
-    return LazyCommand(f"hasys.cli.commands.{module}", attribute, summary, section)
+    module = module if module.startswith("hasys.") else f"hasys.cli.commands.{module}"
+    return LazyCommand(module, attribute, summary, section)
 
 
 DOCTOR_COMMANDS = {
@@ -135,15 +137,17 @@ CLUSTER_COMMANDS = {
 }
 DATA_COMMANDS = {
     "backup": _command(
-        "data.backup:backup",
+        "hasys.cli.commands.data.backup:backup",
         _BACKUPS,
         msg("help_summary.data_backup", "Set up scheduled backups of a group, or take one now."),
     ),
     "backups": _command(
-        "data.backups:backups", _BACKUPS, msg("help_summary.data_backups", "List the backups, or the files in one.")
+        "hasys.cli.commands.data.backups:backups",
+        _BACKUPS,
+        msg("help_summary.data_backups", "List the backups, or the files in one."),
     ),
     "restore": _command(
-        "data.restore:restore",
+        "hasys.cli.commands.data.restore:restore",
         _BACKUPS,
         msg("help_summary.data_restore", "Restore a group or single files from a backup."),
     ),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import os
 import sys
 from collections.abc import Container, Mapping, Sequence
@@ -20,6 +19,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.former_names import current_spelling
 from hasys.portable import IS_WINDOWS, needs_linux
+from hasys.util.features import Hook
 
 ADVANCED = msg("help_section.advanced", "Advanced commands")
 PROCESSES = msg("help_section.processes", "Processes (normally started by systemd)")
@@ -42,7 +42,7 @@ class LazyCommand:
 
     def load(self) -> click.Command:
         """Import the module and return the command."""
-        command = getattr(importlib.import_module(self.module), self.attribute)
+        command = Hook[object](f"{self.module}:{self.attribute}").require()
         assert isinstance(command, click.Command)
         add_examples_to_help(command)
         return command

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps.base import (
     PROGRESS_FILE_VARIABLE,
@@ -20,7 +21,25 @@ from hasys.api.schema.node_steps.replies import (
 )
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
+from hasys.util.features import Hook, find_all
 from hasys.util.files import replace_file
+
+if TYPE_CHECKING:
+    from hasys.config import NodeConfig
+
+FEATURE_STEPS: Mapping[str, Sequence[Hook[Callable[[NodeConfig], Handlers]]]] = {
+    "service": (
+        Hook("hasys.node.protection.step_command:get_handlers"),
+        Hook("hasys.node.preparation.job:get_handlers"),
+        Hook("hasys.node.kit.handlers:get_handlers"),
+    ),
+    "backup-setup": (Hook("hasys.node.backup_setup.steps:get_handlers"),),
+}
+"""For each subcommand of ``hasys node``, the functions with which the features handle its steps."""
+
+
+def get_feature_handlers(subcommand: str, config: NodeConfig) -> Handlers:
+    return {step: handler for get in find_all(FEATURE_STEPS[subcommand]) for step, handler in get(config).items()}
 
 
 def serve_step(command: Sequence[str], get_handlers: Callable[[], Handlers], echo: Callable[[str], None]) -> None:

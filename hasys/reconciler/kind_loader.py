@@ -23,6 +23,7 @@ from hasys.reconciler import kinds
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.components import Components
 from hasys.resources.registry import load_implementation
+from hasys.util.features import Hook
 from hasys.util.source_snapshot import SourceSnapshot
 from hasys.v1 import objects_pb2 as pb
 
@@ -49,6 +50,10 @@ _WIRED_KINDS = frozenset(module.name for module in iter_modules(kinds.__path__))
 _Wire = Callable[[Components], Awaitable[None]]
 _Change = tuple[pb.Object, bool]
 
+# What the features add to the agent. See hasys.util.features.
+WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.reconciler.kinds.backups:wire")
+WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.reconciler.restores.service:wire")
+
 
 def keep_late_sources() -> None:
     """Make every later import get the version of hasys that is installed now."""
@@ -59,7 +64,9 @@ def keep_late_sources() -> None:
 
 def import_kind(field: str) -> _Wire | None:
     """Import all the code of a kind, and return the function that creates its node services, if it has any."""
-    if field not in (COMPARISON, BACKUPS):
+    if field == BACKUPS:
+        return WIRE_BACKUPS.find()
+    if field != COMPARISON:
         load_implementation(field)
     return import_module(f"{kinds.__name__}.{field}").wire if field in _WIRED_KINDS else None
 

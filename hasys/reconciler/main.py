@@ -75,6 +75,7 @@ from hasys.resources.registry import DriverFactory
 from hasys.resources.virtual_ip.busy_connections import read_activity
 from hasys.util import group_state_files
 from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
+from hasys.util.features import missing_feature
 from hasys.util.group_state_files import GroupState
 from hasys.util.package_holds import PackageHolds
 from hasys.util.role_lock import RoleLock
@@ -253,10 +254,14 @@ class Agent(Components):
     async def _load_backups(self) -> FindSnapshot:
         with anyio.CancelScope(shield=True):  # An aborted drill must not leave the service half loaded.
             await self._kinds.load(backup_steps.SERVICE)
-        return self.services[FIND_SNAPSHOT]
+        if (find_snapshot := self.services.get(FIND_SNAPSHOT)) is None:
+            raise missing_feature("backups")
+        return find_snapshot
 
     async def _get_step_handler(self, step: NodeStep[..., Any]) -> Callable[..., Any]:
         await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
+        if step not in self.step_handlers:
+            raise missing_feature(" ".join(step.prefix[1:]))
         return self.step_handlers[step]
 
     def adopt_settings(self, config: NodeConfig) -> None:

@@ -19,17 +19,28 @@ class SourceSnapshot:
     """An entry for ``sys.meta_path`` that keeps the source of modules in memory."""
 
     def __init__(self, root: ModuleType, packages: Iterable[str]) -> None:
-        """Read the modules that are not loaded yet, in the ``packages`` below ``root`` and in their subpackages."""
+        """Read the modules that are not loaded yet, in the ``packages`` below ``root`` and in their subpackages.
+
+        A package that is not installed is left out. Of the packages above one, only ``__init__.py`` is read.
+        """
         self._loaders: dict[str, _KeptSourceLoader] = {}
         for package in packages:
-            self._read_package(f"{root.__name__}.{package}", os.path.join(root.__path__[0], *package.split(".")))
+            name, directory = root.__name__, root.__path__[0]
+            if os.path.isdir(os.path.join(directory, *package.split("."))):
+                for part in package.split("."):
+                    name, directory = f"{name}.{part}", os.path.join(directory, part)
+                    self._read_module(name, os.path.join(directory, "__init__.py"))
+                self._read_package(name, directory)
+
+    def _read_module(self, name: str, path: str) -> None:
+        if name not in sys.modules and name not in self._loaders:
+            self._loaders[name] = _KeptSourceLoader(name, path)
 
     def _read_package(self, package: str, directory: str) -> None:
         for entry in os.scandir(directory):
             if entry.name.endswith(".py"):
                 name = package if entry.name == "__init__.py" else f"{package}.{entry.name.removesuffix('.py')}"
-                if name not in sys.modules:
-                    self._loaders[name] = _KeptSourceLoader(name, entry.path)
+                self._read_module(name, entry.path)
             elif entry.name != "__pycache__" and entry.is_dir():
                 self._read_package(f"{package}.{entry.name}", entry.path)
 

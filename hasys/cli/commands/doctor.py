@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rich.text import Text
 
+from hasys.cli.feature_table import NODE_CHECKS
 from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
@@ -25,7 +26,6 @@ from hasys.node.doctor.application_settings import check_application_settings
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.audit_log import check_audit_log
-from hasys.node.doctor.backups import check_backups
 from hasys.node.doctor.bgp import check_bgp
 from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
@@ -51,6 +51,7 @@ from hasys.node.doctor.short_lease import check_short_lease
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.node.shared_witness.registry import Registry
+from hasys.util.features import find_all
 
 _STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("warning", "yellow"), BAD: ("BAD", "bold red")}
 _CHECK_LABELS = {"ways to others": "connectivity", "authority": "CA certificate"}
@@ -201,7 +202,8 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_ocf_resources(config)
         yield from check_keepalived_adoptions(config)
         yield from check_saved_virtual_ips(config)
-        yield from check_backups(config)
+        for check in find_all(NODE_CHECKS):
+            yield from check(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
     yield from check_policy_change(config)

@@ -173,15 +173,10 @@ def node_volume(step: str, arguments: str) -> None:
 def node_service(step: str, argument: str) -> None:
     """Run one step of 'hasys protect' or 'hasys unprotect' on this node. Those commands invoke this one."""
     from hasys.node.config_discovery import load_local_config
-    from hasys.node.preparation import job
-    from hasys.node.protection.step_command import get_handlers
-    from hasys.node.step_runner import serve_step
+    from hasys.node.step_runner import get_feature_handlers, serve_step
 
-    serve_step(
-        ["hasys", "node", "service", step, argument],
-        lambda: {**get_handlers(config := load_local_config()), **job.get_handlers(config)},
-        click.echo,
-    )
+    words = ["hasys", "node", "service", step, argument]
+    serve_step(words, lambda: get_feature_handlers("service", load_local_config()), click.echo)
 
 
 @node.command("backup-setup", hidden=True)
@@ -189,12 +184,11 @@ def node_service(step: str, argument: str) -> None:
 @click.argument("arguments")
 def node_backup_setup(step: str, arguments: str) -> None:
     """Run one step of 'hasys data backup' on this node. That command invokes this one on each node."""
-    from hasys.node.backup_setup.steps import get_handlers
     from hasys.node.config_discovery import load_local_config
-    from hasys.node.step_runner import serve_step
+    from hasys.node.step_runner import get_feature_handlers, serve_step
 
     words = ["hasys", "node", "backup-setup", step, arguments]
-    serve_step(words, lambda: get_handlers(load_local_config()), click.echo)
+    serve_step(words, lambda: get_feature_handlers("backup-setup", load_local_config()), click.echo)
 
 
 @node.command("job", hidden=True)

@@ -1,4 +1,4 @@
-"""The notes about the backups of a group in its status."""
+"""The notes about the backups and the restore of a group in its status."""
 
 from __future__ import annotations
 
@@ -8,7 +8,29 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.backup_setup import describe_uncovered
 from hasys.model.coded_messages import msg
+from hasys.model.data_restore import describe_activity
 from hasys.v1 import api_pb2 as api
+
+
+def list_notes(group: api.GroupView, format_time: TimeFormatter, includes_successes: bool) -> Iterator[str]:
+    yield from summarize_restore(group)
+    yield from summarize_backups(group.backup, format_time, includes_last=includes_successes)
+
+
+def has_problem(group: api.GroupView, format_time: TimeFormatter) -> bool:
+    return any(list_backup_problems(group.backup, format_time))
+
+
+def summarize_restore(group: api.GroupView) -> Iterator[str]:
+    """Yield the progress of a restore, or the way out of one that keeps the service from starting."""
+    status = group.restore
+    if status.unfinished and status.problem:
+        if status.problem not in group.reason:
+            yield get_prose(status, "problem")
+    elif status.unfinished and group.stopped:
+        yield msg("restore_summary.at_next_start", "a restore is unfinished, and continues at the next start")
+    elif status.phase in ("Fetching", "Keeping", "Replacing"):
+        yield describe_activity(status.phase, status.percent)
 
 
 def summarize_backups(

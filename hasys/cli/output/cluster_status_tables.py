@@ -25,7 +25,7 @@ from hasys.api.schema.protobuf_time_conversion import (
 )
 from hasys.api.schema.replica_progress import describe_verification
 from hasys.api.schema.service_state import is_down
-from hasys.cli.output.backup_summary import list_backup_problems, summarize_backups
+from hasys.cli.feature_table import GROUP_NOTES, GROUP_PROBLEMS
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
 from hasys.cli.output.drill_report import format_drill_summary, format_kept_sandbox, format_overdue_drill
@@ -36,12 +36,12 @@ from hasys.cli.output.printing import (
     styled_state,
 )
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
-from hasys.cli.output.restore_summary import summarize_restore
 from hasys.cli.output.status_headline import list_headlines
 from hasys.cli.output.tables import SummaryLine, Table
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.two_node_assumptions import describe_assumption
+from hasys.util.features import find_all
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -299,7 +299,7 @@ def list_node_cells(group: api.GroupView) -> list[Text]:
 
 
 def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
-    is_healthy = group.redundant and not any(list_backup_problems(group.backup, time_formatter))
+    is_healthy = group.redundant and not any(is_bad(group, time_formatter) for is_bad in find_all(GROUP_PROBLEMS))
     notes = (
         get_prose(group, "reason"),
         *list_redundancy_notes(group, get_prose(group, "alone")),
@@ -378,8 +378,8 @@ def list_activity_notes(
     if group.drill_overdue:
         yield format_overdue_drill(group.name)
     yield format_kept_sandbox(group.sandbox, time_formatter)
-    yield from summarize_restore(group)
-    yield from summarize_backups(group.backup, time_formatter, includes_last=includes_successes)
+    for list_notes in find_all(GROUP_NOTES):
+        yield from list_notes(group, time_formatter, includes_successes)
 
 
 def _format_scheduled_operation(operation_type: str, node: str, time: str, operation: str) -> str:

@@ -11,7 +11,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from hasys.api.schema.node_steps import kit_steps, preparation_steps
+from hasys.api.schema.node_steps import preparation_steps
 from hasys.api.schema.node_steps.base import Handlers
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
@@ -25,7 +25,6 @@ from hasys.util.offers import Offer
 from hasys.util.waiting import Attempts
 
 _STEPS_MODULE = "hasys.node.preparation.steps"
-_KIT_MODULE = "hasys.node.kit.steps"
 _POLL_SECONDS = 2.0
 
 
@@ -39,9 +38,6 @@ def get_handlers(config: NodeConfig) -> Handlers:
             return getattr(import_module(_STEPS_MODULE), name)(config, *arguments)
 
         return run
-
-    def from_kit(name: str) -> Callable[..., Any]:
-        return lambda *arguments: getattr(import_module(_KIT_MODULE), name)(config, *arguments)
 
     def start(name: str, source: str, fingerprint: str, archives: str) -> None:
         arguments = str(config.path), name, source, fingerprint, archives
@@ -58,9 +54,6 @@ def get_handlers(config: NodeConfig) -> Handlers:
             preparation_steps.download.handled_by(late("download")),
             preparation_steps.start.handled_by(start),
             preparation_steps.watch.handled_by(partial(_watch, config)),
-            kit_steps.repair.handled_by(from_kit("repair")),
-            kit_steps.restore_config_files.handled_by(from_kit("restore_config_files")),
-            kit_steps.install_setup.handled_by(from_kit("install_setup")),
         )
     )
 

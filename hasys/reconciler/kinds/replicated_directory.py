@@ -9,14 +9,17 @@ from anyio import to_thread
 from hasys.api.schema.node_steps import group_steps
 from hasys.config.state import shutdown_record
 from hasys.reconciler.components import Components
+from hasys.reconciler.kind_loader import WIRE_RESTORES
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import (
     DIRECTORY_REPLICAS,
 )
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES
-from hasys.reconciler.restores.service import RestoreService
 from hasys.resources.replicated_directory.kind_registration import GET_RESTORE_GATE, GET_WORKER
+from hasys.resources.replicated_directory.marker_gate import MarkerGate
+
+_wire_restores = WIRE_RESTORES.find()  # The import of a kind runs in a thread, but its ``wire`` does not.
 
 
 async def wire(agent: Components) -> None:
@@ -55,7 +58,7 @@ async def wire(agent: Components) -> None:
     agent.services[GET_WORKER] = manager.ensure_worker_supervisor
     agent.step_handlers.update([group_steps.compare_directories.handled_by(manager.verify_replicas)])
     agent.replicas.managers.append(manager)
-    restores = RestoreService(agent)
-    agent.services[GET_RESTORE_GATE] = restores.get_gate
-    agent.step_handlers.update(restores.handlers)
-    agent.start(restores)
+    if _wire_restores is None:
+        agent.services[GET_RESTORE_GATE] = MarkerGate
+    else:
+        _wire_restores(agent)

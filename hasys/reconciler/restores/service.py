@@ -39,6 +39,7 @@ from hasys.reconciler.backups.interfaces import BACKUPS
 from hasys.reconciler.restores.context import LAST, RestoreContext
 from hasys.reconciler.restores.gate import POLL_SECONDS, PROGRESS_SECONDS, Gate
 from hasys.reconciler.restores.job import Job
+from hasys.resources.replicated_directory.kind_registration import GET_RESTORE_GATE
 from hasys.restore.records import STATE_DIR
 from hasys.restore.workspace import Workspace
 from hasys.util.waiting import Attempts
@@ -272,3 +273,11 @@ class GroupRestores:
     def _discard(self) -> Job[None]:
         self._prepared, self.discard_at = None, math.inf
         return self._context.discard_in_background()
+
+
+def wire(agent: Components) -> None:
+    """Add restores to the node service of replicated directories."""
+    restores = RestoreService(agent)
+    agent.services[GET_RESTORE_GATE] = restores.get_gate
+    agent.step_handlers.update(restores.handlers)
+    agent.start(restores)

@@ -20,7 +20,7 @@ from hasys.workflows.data.group_data import not_set_up_message
 from hasys.workflows.data.setup_plan import Settings
 
 
-def offer_backups(group: str, objects: Sequence[pb.Object], *, may_ask: bool) -> None:
+def offer_backups(group: str, objects: Sequence[pb.Object], may_ask: bool) -> None:
     """Ask for a repository on a terminal. Otherwise print the command, but not to the output that scripts read."""
     if not any(obj.HasField("replicated_directory") or obj.HasField("postgresql") for obj in objects):
         return

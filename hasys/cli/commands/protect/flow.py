@@ -9,12 +9,12 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
 from hasys.cli.commands.protect import jobs, proposal
-from hasys.cli.commands.protect.backup_offer import offer_backups
 from hasys.cli.commands.protect.local_parts import with_local_parts
 from hasys.cli.commands.protect.proof import NONE, ProofPlan, plan_proof, run_proof
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
+from hasys.cli.feature_table import NEW_GROUP_OFFERS
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import concat, msg
@@ -24,6 +24,7 @@ from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.node.protection import inspection
+from hasys.util.features import find_all
 from hasys.util.files import create_and_sync_file
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import modules
@@ -247,4 +248,5 @@ def _report_result(request: Request, proof: ProofPlan | None, objects: Sequence[
         print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))
     if error:
         raise Refused(error)
-    offer_backups(request.group, objects, may_ask=not request.yes)
+    for offer in find_all(NEW_GROUP_OFFERS):
+        offer(request.group, objects, not request.yes)
