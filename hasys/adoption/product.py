@@ -5,10 +5,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Resource
+from hasys.api.schema.adoption_records import Step
 
 if TYPE_CHECKING:
     from hasys.importing.result import ImportResult
@@ -49,27 +48,6 @@ class AdoptionPlan:
     """One sentence for each change that the adoption makes to the product or to the service."""
     obstacles: list[str] = field(default_factory=list)
     """One sentence for each reason why the service cannot be taken over in place, with the remedy."""
-
-
-@dataclass(frozen=True, slots=True)
-class Step:
-    """The inputs of a step on one node."""
-
-    node: str
-    nodes: tuple[str, ...]
-    """The members on which the product runs."""
-    holders: Mapping[str, str]
-    """The node that runs each group. During a reversal, this is the node on which hasys runs it."""
-    settings: Mapping[str, str]
-    resources: Mapping[str, Sequence[Resource]]
-    """The stored resources of each group."""
-    state_dir: Path
-    """A directory for what a step must remember on this node across reboots. The step creates it."""
-
-    @property
-    def held_groups(self) -> list[str]:
-        """The groups that this node runs."""
-        return sorted(group for group, node in self.holders.items() if node == self.node)
 
 
 class Product(ABC):

@@ -17,8 +17,10 @@ import anyio
 from anyio import to_thread
 
 import hasys
+from hasys.api.schema.adoption_records import Step
 from hasys.api.schema.kinds import RESOURCES, ref_of
 from hasys.api.schema.node_steps.backup_steps import SERVICE as BACKUPS
+from hasys.model.adoption import AdoptionPhase
 from hasys.reconciler import kinds
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.components import Components
@@ -51,6 +53,7 @@ _Wire = Callable[[Components], Awaitable[None]]
 _Change = tuple[pb.Object, bool]
 
 # What the features add to the agent. See hasys.util.features.
+RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.adoption.agent:run_step")
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.reconciler.kinds.backups:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.reconciler.restores.service:wire")
 

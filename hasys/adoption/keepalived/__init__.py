@@ -10,7 +10,8 @@ from __future__ import annotations
 from hasys.adoption import units
 from hasys.adoption.keepalived import daemon, planning
 from hasys.adoption.keepalived.installation import Installation, local_addresses
-from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
+from hasys.adoption.product import AdoptionPlan, Inspection, Product
+from hasys.api.schema.adoption_records import Step
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused

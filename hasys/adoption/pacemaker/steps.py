@@ -18,7 +18,8 @@ from hasys.adoption.pacemaker.cib import Cib, ClusterStatus
 from hasys.adoption.pacemaker.inspection import PACEMAKER_UNIT, inspect_cluster, translate_cib
 from hasys.adoption.pacemaker.settings import Settings
 from hasys.adoption.pacemaker.tools import CIB_FILE, PacemakerTools
-from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
+from hasys.adoption.product import AdoptionPlan, Inspection, Product
+from hasys.api.schema.adoption_records import Step
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import systemd

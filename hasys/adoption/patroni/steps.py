@@ -15,7 +15,8 @@ from hasys.adoption.patroni.inspection import inspect, locate_server
 from hasys.adoption.patroni.installation import is_on, read_installation
 from hasys.adoption.patroni.plan import StepSettings
 from hasys.adoption.patroni.rest_api import ConcurrentChange, RestApi
-from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
+from hasys.adoption.product import AdoptionPlan, Inspection, Product
+from hasys.api.schema.adoption_records import Step
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
 
+from hasys.api.schema.kinds import Resource
 from hasys.model.adoption import AdoptionPhase, AdoptionProgress
 from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import objects_pb2 as pb
@@ -66,3 +69,24 @@ def must_filter_addresses(group: pb.Group) -> bool:
 def was_adopted_with(group: pb.Group | None, metadata: pb.Metadata) -> bool:
     """Return whether the resource with this metadata came from the other manager, and was not added later."""
     return adoption_phase(group) is not None and group is not None and metadata.created == group.metadata.created
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """The inputs of a step on one node."""
+
+    node: str
+    nodes: tuple[str, ...]
+    """The members on which the product runs."""
+    holders: Mapping[str, str]
+    """The node that runs each group. During a reversal, this is the node on which hasys runs it."""
+    settings: Mapping[str, str]
+    resources: Mapping[str, Sequence[Resource]]
+    """The stored resources of each group."""
+    state_dir: Path
+    """A directory for what a step must remember on this node across reboots. The step creates it."""
+
+    @property
+    def held_groups(self) -> list[str]:
+        """The groups that this node runs."""
+        return sorted(group for group, node in self.holders.items() if node == self.node)

@@ -10,14 +10,13 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
-from hasys.adoption.product import Step
-from hasys.adoption.registry import load_product
-from hasys.api.schema.adoption_records import groups_by_adoption, lost_nodes, progress_of
+from hasys.api.schema.adoption_records import Step, groups_by_adoption, lost_nodes, progress_of
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import set_reported_prose
+from hasys.reconciler.kind_loader import RUN_ADOPTION_STEP
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -118,13 +117,7 @@ class AdoptionSteps:
 def _run_product_step(name: str, step: AdoptionPhase, inputs: Step) -> str:
     """Run a step of the other product, and return its error or ""."""
     try:
-        product = load_product(name)
-        {
-            AdoptionPhase.PAUSING: product.pause,
-            AdoptionPhase.STOPPING: product.stop,
-            AdoptionPhase.STARTING: product.start,
-            AdoptionPhase.RESUMING: product.resume,
-        }[step](inputs)
+        RUN_ADOPTION_STEP.require()(name, step, inputs)
     except HasysError as e:
         log.warning("adoption from %s: %s: %s", name, step.value, e)
         return str(e)

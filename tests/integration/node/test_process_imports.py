@@ -18,10 +18,12 @@ import hasys.__main__
 from hasys.util.role_lock import RoleLock
 
 def remove_package_and_import(lock):
-    from hasys.adoption.registry import load_product
     from hasys.api.schema.kinds import RESOURCES
     from hasys.model.adoption import PRODUCT_NAMES
-    from hasys.reconciler.kind_loader import BACKUPS, COMPARISON, import_kind
+    from hasys.reconciler.kind_loader import BACKUPS, COMPARISON, RUN_ADOPTION_STEP, import_kind
+
+    def load_product(name):
+        RUN_ADOPTION_STEP.require().__globals__["load_product"](name)
 
     assert hasys.__path__ == [os.path.abspath("hasys")]
     os.unlink("hasys")

@@ -14,7 +14,8 @@ from hasys.adoption.pacemaker import inspection
 from hasys.adoption.pacemaker.cib import Action, Cib, ClusterStatus, parse_actions
 from hasys.adoption.pacemaker.steps import Pacemaker
 from hasys.adoption.pacemaker.tools import PacemakerTools
-from hasys.adoption.product import AdoptionPlan, Inspection, Step
+from hasys.adoption.product import AdoptionPlan, Inspection
+from hasys.api.schema.adoption_records import Step
 from hasys.importing.pacemaker import report
 from hasys.model.errors import Refused
 from hasys.util import systemd
