@@ -30,6 +30,7 @@ from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
 from hasys.model.farm_names import farm_of
 from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.reconciler.cluster import persistent_object_cache
@@ -261,7 +262,13 @@ class Agent(Components):
     async def _get_step_handler(self, step: NodeStep[..., Any]) -> Callable[..., Any]:
         await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
         if step not in self.step_handlers:
-            raise missing_feature(" ".join(step.prefix[1:]))
+            raise Refused(
+                msg(
+                    "volume_step.version_mismatch",
+                    "{step}: this node runs a different version of hasys; install the same version on all nodes",
+                    step=" ".join(step.prefix[1:]),
+                )
+            )
         return self.step_handlers[step]
 
     def adopt_settings(self, config: NodeConfig) -> None:

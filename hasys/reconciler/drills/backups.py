@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 import anyio
 
@@ -17,17 +17,31 @@ from hasys.drill.agent_messages import Outcome
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryTarget
+from hasys.model.snapshots import Snapshot
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.resources.kind_registration import ServiceKey
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
-    from hasys.reconciler.drills.snapshots import SnapshotRestore
     from hasys.resources.postgresql.replica import PostgresReplica
 
 STEP_KIND = "Backup"
+
+
+class SnapshotRestore(Protocol):
+    """The restore of one group's directories, which the feature of backups provides."""
+
+    @property
+    def snapshot(self) -> Snapshot: ...
+
+    @property
+    def step(self) -> pb.DrillStep: ...
+
+    async def run(self, paths: Sequence[str], target: float | None) -> None: ...
+
+
 FindSnapshot: TypeAlias = Callable[
-    [pb.Group, str, float | None, pb.DrillReport, Path], Awaitable["SnapshotRestore | None"]
+    [pb.Group, str, float | None, pb.DrillReport, Path], Awaitable[SnapshotRestore | None]
 ]
 FIND_SNAPSHOT: ServiceKey[FindSnapshot] = ServiceKey()
 """The counterpart for directories, which the agent loads with the backup service."""
