@@ -1,1 +1,4 @@
-"""The backups of groups in restic repositories. No other package runs restic. See decision 0094."""
+"""Former name of :mod:`hasys.features.backups.restic`.
+
+It contains only names that must keep working.
+"""

@@ -137,17 +137,17 @@ CLUSTER_COMMANDS = {
 }
 DATA_COMMANDS = {
     "backup": _command(
-        "hasys.cli.commands.data.backup:backup",
+        "hasys.features.backups.commands.backup:backup",
         _BACKUPS,
         msg("help_summary.data_backup", "Set up scheduled backups of a group, or take one now."),
     ),
     "backups": _command(
-        "hasys.cli.commands.data.backups:backups",
+        "hasys.features.backups.commands.backups:backups",
         _BACKUPS,
         msg("help_summary.data_backups", "List the backups, or the files in one."),
     ),
     "restore": _command(
-        "hasys.cli.commands.data.restore:restore",
+        "hasys.features.backups.commands.restore:restore",
         _BACKUPS,
         msg("help_summary.data_restore", "Restore a group or single files from a backup."),
     ),

@@ -15,18 +15,18 @@ if TYPE_CHECKING:
     from hasys.v1 import objects_pb2 as pb
 
 GROUP_NOTES: Sequence[Hook[Callable[[api.GroupView, TimeFormatter, bool], Iterable[str]]]] = (
-    Hook("hasys.cli.output.backup_summary:list_notes"),
+    Hook("hasys.features.backups.status:list_notes"),
 )
 """The last notes about a group in its status. The flag says whether to include the successes."""
 GROUP_PROBLEMS: Sequence[Hook[Callable[[api.GroupView, TimeFormatter], bool]]] = (
-    Hook("hasys.cli.output.backup_summary:has_problem"),
+    Hook("hasys.features.backups.status:has_problem"),
 )
 """Whether the notes of a redundant group are highlighted nevertheless."""
 NODE_CHECKS: Sequence[Hook[Callable[[NodeConfig], Iterable[Finding]]]] = (
-    Hook("hasys.node.doctor.backups:check_backups"),
+    Hook("hasys.features.backups.checks:check_backups"),
 )
 """The checks of ``hasys doctor`` on a node that runs groups."""
 NEW_GROUP_OFFERS: Sequence[Hook[Callable[[str, Sequence[pb.Object], bool], None]]] = (
-    Hook("hasys.cli.commands.protect.backup_offer:offer_backups"),
+    Hook("hasys.features.backups.commands.backup_offer:offer_backups"),
 )
 """What ``hasys protect`` offers for the group that it has created. The flag says whether it may ask questions."""

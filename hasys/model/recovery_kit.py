@@ -1,4 +1,4 @@
-"""What the agent knows of a recovery kit (:mod:`hasys.node.kit`)."""
+"""What the agent knows of a recovery kit (:mod:`hasys.features.backups.steps.kit`)."""
 
 from __future__ import annotations
 

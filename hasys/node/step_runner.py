@@ -31,9 +31,9 @@ FEATURE_STEPS: Mapping[str, Sequence[Hook[Callable[[NodeConfig], Handlers]]]] = 
     "service": (
         Hook("hasys.node.protection.step_command:get_handlers"),
         Hook("hasys.node.preparation.job:get_handlers"),
-        Hook("hasys.node.kit.handlers:get_handlers"),
+        Hook("hasys.features.backups.steps.kit.handlers:get_handlers"),
     ),
-    "backup-setup": (Hook("hasys.node.backup_setup.steps:get_handlers"),),
+    "backup-setup": (Hook("hasys.features.backups.steps.setup.steps:get_handlers"),),
 }
 """For each subcommand of ``hasys node``, the functions with which the features handle its steps."""
 

@@ -32,8 +32,11 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 LATE_PACKAGES = (
-    "adoption", "api.schema", "backup", "comparison", "config.state", "conversion", "directories", "drill", "importing",
-    "linux", "model", "monitors", "ocf", "reconciler", "resources", "restore", "util",
+    "api.schema", "comparison", "config.state", "conversion", "directories", "linux", "model", "monitors", "ocf",
+    "reconciler", "resources", "util",
+    "drill",
+    "adoption", "importing",
+    "features.backups.agent", "features.backups.mariadb", "features.backups.restic", "features.backups.restore",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (
@@ -54,8 +57,8 @@ _Change = tuple[pb.Object, bool]
 
 # What the features add to the agent. See hasys.util.features.
 RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.adoption.agent:run_step")
-WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.reconciler.kinds.backups:wire")
-WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.reconciler.restores.service:wire")
+WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
+WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
 
 
 def keep_late_sources() -> None:

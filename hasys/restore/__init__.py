@@ -1,1 +1,4 @@
-"""The file operations of ``hasys data restore``. They block, so the agent runs them in a helper process."""
+"""Former name of :mod:`hasys.features.backups.restore`.
+
+It contains only names that must keep working.
+"""

@@ -28,9 +28,9 @@ RULES = {
         r"\bNO_TIMEOUT\b|timeout=math\.inf",
         {
             "util/commands.py": "the definition",
-            "backup/repository.py": "the helper process ends restic when it makes no progress",
-            "drill/mariadb/server.py": "each wait ends when the replay makes no progress",
-            "reconciler/backups/kit.py": "the caller limits the time of all sources of metadata",
+            "features/backups/restic/repository.py": "the helper process ends restic when it makes no progress",
+            "features/backups/mariadb/server.py": "each wait ends when the replay makes no progress",
+            "features/backups/agent/backups/kit.py": "the caller limits the time of all sources of metadata",
             "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
             "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",
             "node/protection/unit_jobs.py": "the wait ends when the unit makes no progress",

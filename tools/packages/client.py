@@ -17,9 +17,10 @@ from tools.version import build_version, write_version
 
 DEPENDENCIES = ("grpcio", "grpcio-health-checking", "protobuf", "PyYAML")
 _LIST_MODULES_SCRIPT = """
-import pkgutil, sys, hasys.api.client, hasys.workflows
-for package in (hasys.api.client, hasys.workflows):
-    for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."): __import__(module.name)
+import glob, importlib, pkgutil, sys
+parts = [path.removesuffix(".py").replace("/", ".") for path in sorted(glob.glob("hasys/features/*/workflow*"))]
+for package in map(importlib.import_module, ("hasys.api.client", "hasys.workflows", *parts)):
+    for module in pkgutil.walk_packages(getattr(package, "__path__", []), f"{package.__name__}."): __import__(module.name)
 print(*(m.__file__ for name, m in sorted(sys.modules.items()) if name.partition(".")[0] == "hasys"), sep="\\n")
 """
 _PYPROJECT_TEMPLATE = """

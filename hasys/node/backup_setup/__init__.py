@@ -1,1 +1,4 @@
-"""The part of ``hasys data backup`` that runs on each node: programs, secrets and access to the repository."""
+"""Former name of :mod:`hasys.features.backups.steps.setup`.
+
+It contains only names that must keep working.
+"""

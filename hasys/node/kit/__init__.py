@@ -1,1 +1,4 @@
-"""The recovery kit: what a backup holds besides the data, so that a bare server can run the group again."""
+"""Former name of :mod:`hasys.features.backups.steps.kit`.
+
+It contains only names that must keep working.
+"""

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.backup.jobs import Summary
-from hasys.backup.survey import DAY_SECONDS, Survey, take_survey
+from hasys.features.backups.restic.jobs import Summary
+from hasys.features.backups.restic.survey import DAY_SECONDS, Survey, take_survey
 from hasys.util import dataclass_json
 
 START = 1_800_000_000

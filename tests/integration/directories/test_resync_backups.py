@@ -21,7 +21,7 @@ from hasys.directories.protocol.storage_interfaces import DigestDepth
 from hasys.directories.storage import shared_inodes
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.resync_backup_quarantine_indexer import register_backups
-from hasys.restore.objects import opened
+from hasys.features.backups.restore.objects import opened
 from tests.support.directories.inline_loop import InlineLoop
 from tests.support.directories.manual_loop import ManualLoop
 from tests.support.file_table import assert_same, create_table

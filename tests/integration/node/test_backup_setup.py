@@ -19,20 +19,20 @@ from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.node_steps.replies import read_reply
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.node_diagnostics_service import NodesService
-from hasys.cli.commands.data.dialog import TerminalDialog
 from hasys.config import NodeConfig
+from hasys.features.backups.checks import check_repository
+from hasys.features.backups.commands.dialog import TerminalDialog
+from hasys.features.backups.steps.setup import access, inspection, sftp
+from hasys.features.backups.steps.setup.steps import get_handlers
+from hasys.features.backups.workflow.data import access as workflow
+from hasys.features.backups.workflow.data.secret_files import read_secret_files
 from hasys.model.backup_setup import Access, Envelope, NodeFacts
 from hasys.model.errors import NotFound, Refused
 from hasys.node import secret_transfer as transfer
-from hasys.node.backup_setup import access, inspection, sftp
-from hasys.node.backup_setup.steps import get_handlers
-from hasys.node.doctor.backups import check_repository
 from hasys.node.step_runner import run_step
 from hasys.util import backup_secrets, envelopes
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.data import access as workflow
-from hasys.workflows.data.secret_files import read_secret_files
 from tests.support.backups.repositories import PASSPHRASE, create_repository
 from tests.support.backups.servers import append_only_server, s3_server, sftp_server
 from tests.support.messages import has_message, pattern

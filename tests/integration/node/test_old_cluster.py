@@ -6,8 +6,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from hasys.node.bare_restore.old_cluster import find_running_nodes
-from hasys.node.kit.layout import KitIndex
+from hasys.features.backups.steps.bare_restore.old_cluster import find_running_nodes
+from hasys.features.backups.steps.kit.layout import KitIndex
 from tests.support.certs import issue, make_ca
 
 pytestmark = pytest.mark.anyio

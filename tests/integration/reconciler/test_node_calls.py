@@ -19,6 +19,9 @@ from hasys.api.schema.node_steps import group_steps, job_steps, postgresql_steps
 from hasys.api.schema.node_steps.base import STEPS, CheckFailed, parse_command
 from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE
 from hasys.cli.main import app
+from hasys.features.backups.agent import wiring as backups
+from hasys.features.backups.agent.restores.service import RestoreService
+from hasys.features.backups.steps.setup import steps as backup_setup
 from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.errors import HasysError, Refused, TimedOut
@@ -27,15 +30,12 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.model.service_protection import Findings, Handback
 from hasys.node import jobs, witness_job_step
-from hasys.node.backup_setup import steps as backup_setup
 from hasys.node.preparation import job as preparation_job
 from hasys.node.protection import step_command as service_command
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.host.delegated_operations import CommandExecutor
-from hasys.reconciler.kinds import backups
 from hasys.reconciler.replicas.postgresql import database_requests
-from hasys.reconciler.restores.service import RestoreService
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
 from hasys.resources.application.cgroup import Cgroup

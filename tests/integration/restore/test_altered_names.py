@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from hasys.backup.survey import take_survey
 from hasys.directories.control_protocol import Directory
-from hasys.restore.files import Overlay
-from hasys.restore.mirror import Mirror
-from hasys.restore.objects import opened
-from hasys.restore.records import Copy, Layout, Tree
-from hasys.restore.workspace import Workspace
+from hasys.features.backups.restic.survey import take_survey
+from hasys.features.backups.restore.files import Overlay
+from hasys.features.backups.restore.mirror import Mirror
+from hasys.features.backups.restore.objects import opened
+from hasys.features.backups.restore.records import Copy, Layout, Tree
+from hasys.features.backups.restore.workspace import Workspace
 from tests.support.messages import has_message
 
 INTACT, ALTERED = os.fsdecode("문서".encode("cp949")), "\ufffd" * 4
@@ -66,8 +66,9 @@ def test_backup_names_the_affected_files(tmp_path: Path, name: str, count: int) 
 def test_restore_names_the_affected_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, count: int
 ) -> None:
-    monkeypatch.setattr("hasys.restore.workspace.call_libc", lambda *_: 0)  # It would sync the whole disk.
-    monkeypatch.setattr("hasys.restore.workspace.has_space", lambda *_: True)
+    # It would sync the whole disk.
+    monkeypatch.setattr("hasys.features.backups.restore.workspace.call_libc", lambda *_: 0)
+    monkeypatch.setattr("hasys.features.backups.restore.workspace.has_space", lambda *_: True)
     staged, live = str(build(tmp_path / "staged", name)), str(build(tmp_path / "live", INTACT))
     layout = Layout("shop", (Directory("data", live, ()),), str(tmp_path / "state"), str(tmp_path / "index"), "")
     workspace, copy = Workspace(layout, {live: live}, lambda _: None), Copy((Tree(live, staged),))

@@ -11,7 +11,7 @@ from pathlib import Path
 import anyio
 
 from hasys.api.schema.node_steps import backup_steps
-from hasys.backup.repository import Repository
+from hasys.features.backups.restic.repository import Repository
 from hasys.model.snapshots import Snapshot
 from hasys.util.backup_secrets import secrets_directory, write_set
 from tests.support.backups.repositories import PASSPHRASE, create_repository

@@ -15,7 +15,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
-from hasys.backup.repository import Repository
+from hasys.features.backups.restic.repository import Repository
 
 PASSPHRASE = "correct horse battery staple"
 _MASTER_KEY = bytes(range(1, 65))

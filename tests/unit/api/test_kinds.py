@@ -52,7 +52,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # The nodes of a protected web manager redirect to its address.
         "workflows/protection/manager_protection.py",
         # A restore adapts the addresses to new servers, and does not delay their start.
-        "node/bare_restore/adaptation.py", "reconciler/restores/gate.py",
+        "features/backups/steps/bare_restore/adaptation.py", "features/backups/agent/restores/gate.py",
         # 'hasys config set' replaces an address.
         "workflows/group_settings/address",
         # 'hasys init' offers a first address.
@@ -97,7 +97,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "PostgreSQL": (
         "cli/commands/replica_status.py",
         # Databases and directories are backed up with different tools.
-        "workflows/data/", "node/backup_setup/", "cli/commands/protect/backup_offer.py",
+        "features/backups/workflow/data/", "features/backups/steps/setup/", "features/backups/commands/backup_offer.py",
         "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/preparation.py",
         "workflows/protection/group_change/",
         "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
@@ -115,11 +115,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
         # A restore returns a database and the directories to the same time.
-        "reconciler/restores/gate.py", "reconciler/restores/stamps.py", "workflows/restores/",
+        "features/backups/agent/restores/gate.py", "features/backups/agent/restores/stamps.py",
+        "features/backups/workflow/restores/",
     ),
     "ReplicatedDirectory": (
         "cli/commands/replica_status.py",
-        "workflows/data/", "cli/commands/protect/backup_offer.py", "reconciler/backups/host.py",
+        "features/backups/workflow/data/", "features/backups/commands/backup_offer.py",
+        "features/backups/agent/backups/host.py",
         "node/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
@@ -131,8 +133,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "cli/commands/module/plan_summary.py", "workflows/installation/upgrade.py",
         # A restore replaces the files of directories.
-        "reconciler/restores/", "restore/workspace.py", "workflows/restores/planning.py",
-        "workflows/restores/execution.py", "node/restored_data.py",
+        "features/backups/agent/restores/", "features/backups/restore/workspace.py",
+        "features/backups/workflow/restores/planning.py",
+        "features/backups/workflow/restores/execution.py", "node/restored_data.py",
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
@@ -146,7 +149,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # The web manager's group is recognized by its unit.
         "workflows/protection/manager_protection.py",
         # A restore prepares the units on new servers.
-        "node/bare_restore/provisioning.py",
+        "features/backups/steps/bare_restore/provisioning.py",
         # Packages stop and start units.
         "reconciler/host/package_upgrades.py", "reconciler/groups/supervision.py",
         "workflows/installation/rollback.py",
@@ -163,7 +166,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
         "cli/commands/protect/proposal.py",
         # A restore brings back the saved content, and never adapts it to new servers.
-        "node/bare_restore/adaptation.py", "node/kit/steps.py",
+        "features/backups/steps/bare_restore/adaptation.py", "features/backups/steps/kit/steps.py",
     ),
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
@@ -177,7 +180,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "ScheduledJobs": (
         "workflows/protection/", "cli/commands/protect/",
         # A backup holds the definitions of the jobs.
-        "node/kit/group_setup.py", "node/kit/repair.py",
+        "features/backups/steps/kit/group_setup.py", "features/backups/steps/kit/repair.py",
     ),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (

@@ -1,4 +1,4 @@
-"""The steps that give a node access to a backup repository (:mod:`hasys.node.backup_setup`).
+"""The steps that give a node access to a backup repository (:mod:`hasys.features.backups.steps.setup`).
 
 ``secrets`` and ``base`` are names of secret sets. Each step is a process, because a dead share can block it.
 """

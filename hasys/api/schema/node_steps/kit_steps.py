@@ -1,4 +1,7 @@
-"""The steps that restore software and settings from the recovery kit of a backup (:mod:`hasys.node.kit`)."""
+"""The steps that restore software and settings from the recovery kit of a backup.
+
+See :mod:`hasys.features.backups.steps.kit`.
+"""
 
 from __future__ import annotations
 

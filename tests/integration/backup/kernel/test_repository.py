@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from hasys.backup import errors, reserve
-from hasys.backup import repository as repository_module
-from hasys.backup.jobs import MIXED_DATA, SurveyJob, View
-from hasys.backup.repository import Repository, run_helper
 from hasys.directories.paths import RESTORE_MARKER
+from hasys.features.backups.restic import errors, reserve
+from hasys.features.backups.restic import repository as repository_module
+from hasys.features.backups.restic.jobs import MIXED_DATA, SurveyJob, View
+from hasys.features.backups.restic.repository import Repository, run_helper
 from hasys.model.errors import NotFound
 from hasys.model.snapshots import METADATA_PATH, Snapshot
 from tests.support.backups.repositories import connect, create_repository, leave_lock, plain_restic

@@ -11,9 +11,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.backup import errors
-from hasys.backup import repository as repository_module
-from hasys.backup.jobs import View
+from hasys.features.backups.restic import errors
+from hasys.features.backups.restic import repository as repository_module
+from hasys.features.backups.restic.jobs import View
 from hasys.model.snapshots import Snapshot
 from tests.support.backups.repositories import connect, create_repository
 from tests.support.backups.servers import PASSWORD, Access, append_only_server, s3_server, sftp_server

@@ -17,6 +17,7 @@ from hasys.comparison.group_records import GroupRecords
 from hasys.comparison.machine import Machine
 from hasys.config.state import damage_notices, records, shutdown_record
 from hasys.config.state.quarantine import Origin, Quarantine, QuarantineEntry
+from hasys.features.backups.restore.records import Copy, read_record, write_record
 from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.scheduled_jobs import CONFFILE_DIR
@@ -44,7 +45,6 @@ from hasys.resources.postgresql.restore.stamp import read_stamp, write_stamp
 from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
-from hasys.restore.records import Copy, read_record, write_record
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.damage.places import postgres_cluster
@@ -252,7 +252,7 @@ FILES = [
     ),
     *record_files(
         "data/restores/staged.json",
-        ("restore/records.py:write_record",),
+        ("features/backups/restore/records.py:write_record",),
         lambda root, version: write_record(str(root / "data/restores"), "staged", Copy((), notes=(str(version),))),
         lambda root: read_record(str(root / "data/restores"), "staged", Copy),
         Outcome.DROPPED,

@@ -13,7 +13,7 @@ from hasys.config import Member, replacement_request
 from hasys.config.replacement_request import Replacement
 from hasys.config.state import records
 from hasys.config.state.rolling_plan import PlanFile, RollingPlan
-from hasys.node.kit import contents
+from hasys.features.backups.steps.kit import contents
 from hasys.node.membership import invitations, join
 from hasys.node.preparation.journal import Journal, Move, Unfinished
 from hasys.node.protection.generated import unit_files
@@ -159,7 +159,10 @@ FILES = [
         outcomes(Outcome.REFUSED),
     ),
     StoredFile(
-        "kit/deviations", ("node/kit/contents.py:update_packages",), _prepare_kit_record, outcomes(Outcome.UNAFFECTED)
+        "kit/deviations",
+        ("features/backups/steps/kit/contents.py:update_packages",),
+        _prepare_kit_record,
+        outcomes(Outcome.UNAFFECTED),
     ),
     *record_files(
         "data/peer-replacement",

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.backup.jobs import View
-from hasys.backup.mounts import enter_view
 from hasys.directories.clone.location import BACKUP_SUBDIR
+from hasys.features.backups.restic.jobs import View
+from hasys.features.backups.restic.mounts import enter_view
 from hasys.lab.shell import until
 from tests.support.directories.clones import read_result, start_clone
 from tests.support.directories.environment import NEVER_DROPPED, create_environment

@@ -11,7 +11,7 @@ import pytest
 
 from hasys.directories.control_protocol import Verify
 from hasys.directories.storage.verification_file import VerificationFile
-from hasys.restore.objects import opened
+from hasys.features.backups.restore.objects import opened
 from tests.support.directories.clones import open_on_disk
 from tests.support.directories.environment import Environment, Node, create_environment, wait_until
 from tests.support.directories.inline_loop import InlineLoop

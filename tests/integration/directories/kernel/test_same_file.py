@@ -12,17 +12,17 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.backup.jobs import View
-from hasys.backup.repository import can_restore_holes
 from hasys.directories.control_protocol import Verify
 from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE
 from hasys.drill.clone import DirectoryClone
+from hasys.features.backups.restic.jobs import View
+from hasys.features.backups.restic.repository import can_restore_holes
+from hasys.features.backups.restore.mirror import Mirror
+from hasys.features.backups.restore.objects import opened
 from hasys.model.message_codes import DIFFERENT, SAME
 from hasys.model.snapshots import Snapshot
 from hasys.node.preparation.file_copy import copy_files
 from hasys.node.volumes.tree_copy import TreeCopy
-from hasys.restore.mirror import Mirror
-from hasys.restore.objects import opened
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
 from tests.support.backups.repositories import connect, create_repository
 from tests.support.directories.clones import open_on_disk, read_result, start_clone

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from hasys.config.state.quarantine import Quarantine
+from hasys.features.backups.restore.entries import summarize_entries
+from hasys.features.backups.restore.records import STATE_DIR
 from hasys.model.quarantined_data import EntrySummary
-from hasys.restore.entries import summarize_entries
-from hasys.restore.records import STATE_DIR
 from hasys.util.files import lock_directory
 from tests.support.directories.environment import Environment, Node, create_environment, wait_until
 from tests.support.messages import has_message

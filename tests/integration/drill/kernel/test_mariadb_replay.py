@@ -16,14 +16,14 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.backup.jobs import View
-from hasys.backup.mariadb_replay import roll_forward
-from hasys.backup.repository import Repository
-from hasys.drill.mariadb.advice import advise_binary_logs
-from hasys.drill.mariadb.instances import ENVIRONMENT, read_instance
-from hasys.drill.mariadb.log_chain import HISTORY_MARK, LogChain, LogDirectory
-from hasys.drill.mariadb.log_file import LogName
-from hasys.drill.mariadb.server import check_errors, check_position, replay
+from hasys.features.backups.mariadb.advice import advise_binary_logs
+from hasys.features.backups.mariadb.instances import ENVIRONMENT, read_instance
+from hasys.features.backups.mariadb.log_chain import HISTORY_MARK, LogChain, LogDirectory
+from hasys.features.backups.mariadb.log_file import LogName
+from hasys.features.backups.mariadb.server import check_errors, check_position, replay
+from hasys.features.backups.restic.jobs import View
+from hasys.features.backups.restic.mariadb_replay import roll_forward
+from hasys.features.backups.restic.repository import Repository
 from hasys.linux.procfs import process_tree
 from hasys.model.errors import Refused
 from hasys.model.snapshots import Snapshot
@@ -289,7 +289,7 @@ def test_hung_statement_ends_the_replay(history: History, logs: Path, monkeypatc
     (work / "mariadb-binlog").chmod(0o755)
     shutil.chown(work, "mysql")
     monkeypatch.setitem(ENVIRONMENT, "PATH", f"{work}:{ENVIRONMENT['PATH']}")
-    monkeypatch.setattr("hasys.drill.mariadb.progress.STALL_SECONDS", 25.0)
+    monkeypatch.setattr("hasys.features.backups.mariadb.progress.STALL_SECONDS", 25.0)
     processes, instance, start = process_tree(os.getpid()), read_instance(tree / "data"), history.collect(logs).start
     assert has_message(refusal(lambda: replay(instance, FIRST, start, work / "unused", work)), "program.stalled")
     assert (tree / "data/reached").exists()

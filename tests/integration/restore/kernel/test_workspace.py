@@ -20,14 +20,14 @@ import pytest
 from hasys.config.state.quarantine import Quarantine
 from hasys.directories.control_protocol import Directory
 from hasys.directories.paths import BACKUP_WORKSPACE
+from hasys.features.backups.restore import workspace as workspace_module
+from hasys.features.backups.restore.export import Target
+from hasys.features.backups.restore.files import Overlay
+from hasys.features.backups.restore.objects import CHUNK_BYTES
+from hasys.features.backups.restore.records import Layout
+from hasys.features.backups.restore.workspace import Workspace
 from hasys.model.data_restore import RestoredFiles, Source
 from hasys.model.errors import Refused
-from hasys.restore import workspace as workspace_module
-from hasys.restore.export import Target
-from hasys.restore.files import Overlay
-from hasys.restore.objects import CHUNK_BYTES
-from hasys.restore.records import Layout
-from hasys.restore.workspace import Workspace
 from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -118,7 +118,7 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> dict[int, object]:
     times: dict[int, object] = {}
     monkeypatch.setattr(os, "fsync", lambda fd: times.update({os.fstat(fd).st_ino: STATE(os.fstat(fd))}))
     monkeypatch.setattr(workspace_module, "call_libc", lambda *_: 0)
-    monkeypatch.setattr("hasys.restore.mirror._CONCURRENT_SYNCS", 1)
+    monkeypatch.setattr("hasys.features.backups.restore.mirror._CONCURRENT_SYNCS", 1)
     return times
 
 

@@ -1,0 +1,6 @@
+"""Run :mod:`hasys.features.backups.mariadb` under the name by which every version starts it."""
+
+import runpy
+
+if __name__ == "__main__":
+    runpy.run_module("hasys.features.backups.mariadb", run_name="__main__", alter_sys=True)

@@ -1,0 +1,1 @@
+"""The node services that take backups and carry out restores."""

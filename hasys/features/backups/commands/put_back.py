@@ -1,0 +1,79 @@
+"""``hasys data restore --quarantine``: put quarantined data back into service."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from hasys.api.schema.protobuf_time_conversion import now
+from hasys.cli.cluster_connection import run_even_alone
+from hasys.cli.interrupts import multi_step
+from hasys.cli.output_translation import echo, translate, warn
+from hasys.features.backups.workflow.restores.execution import GroupRestore
+from hasys.features.backups.workflow.restores.planning import Subject
+from hasys.features.backups.workflow.restores.quarantine import PutBack, format_way_back, plan_put_back
+from hasys.model.coded_messages import msg
+from hasys.model.data_restore import describe_time
+
+
+def put_back(subject: Subject, ids: Sequence[str], node: str, *, accept_loss: bool, dry_run: bool, yes: bool) -> None:
+    """Show both sides, ask, and replace the group's data with these entries."""
+    plan = run_even_alone(lambda cluster: plan_put_back(cluster, subject, ids, node, accept_loss=accept_loss))
+    _print_plan(plan)
+    if dry_run:
+        return
+    if not yes:
+        click.confirm(translate(msg("cli_data_restore.confirm", "Restore?")), abort=True)
+    if plan.files is not None:
+        job = GroupRestore(plan.files, echo)
+        run_even_alone(job.prepare)
+        with multi_step(on_hangup="finish"):
+            _print_result(plan, run_even_alone(job.install))
+    elif (database := plan.database) is not None:
+        echo(msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node))
+        prepared = run_even_alone(database.prepare)
+        with multi_step(on_hangup="finish"):
+            echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=subject.name))
+            run_even_alone(lambda cluster: database.install(cluster, prepared))
+            _print_result(plan, plan.node)
+
+
+def _print_plan(plan: PutBack) -> None:
+    echo(msg("cli_put_back.heading", "From the quarantine of {node}:", node=plan.node))
+    for part in plan.parts:
+        echo(
+            msg(
+                "cli_put_back.part",
+                "  {names}: the data of {time} (entry {id}, quarantined at {created})",
+                names=", ".join(part.names),
+                time=describe_time(part.changed),
+                id=part.entry.id,
+                created=describe_time(part.entry.created),
+            )
+        )
+    echo(
+        msg(
+            "cli_put_back.present",
+            "This replaces the present data, of {time}. Every write that the quarantined data lacks leaves the "
+            "service; nothing is merged. {group} is stopped, its present data is kept in the quarantine of {node}, and "
+            "it starts there.",
+            time=describe_time(now().seconds),
+            group=plan.subject.name,
+            node=plan.node,
+        )
+    )
+    for warning in plan.warnings:
+        warn(msg("cli_member.warning", "warning: {message}", message=warning))
+
+
+def _print_result(plan: PutBack, node: str) -> None:
+    echo(
+        msg(
+            "cli_put_back.done",
+            "{group} runs on {node} with the data from the quarantine; to return to the previous data, run '{command}'",
+            group=plan.subject.name,
+            node=node,
+            command=run_even_alone(lambda cluster: format_way_back(cluster, plan)),
+        )
+    )

@@ -1,0 +1,1 @@
+"""What backups and restores do on one machine, outside the agent."""

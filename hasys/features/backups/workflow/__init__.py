@@ -1,0 +1,1 @@
+"""Set up, list and restore backups through the API."""
