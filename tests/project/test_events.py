@@ -19,7 +19,8 @@ REASON_ARGUMENT_INDEX = {
 }  # fmt: skip
 """The functions that take an event reason, each with the position of that argument."""
 CLIENT_PACKAGES = ("cli", "node", "workflows")
-"""The packages in which the name of a reason is no evidence that the event is recorded."""
+CLIENT_PARTS = ("commands", "status", "checks", "steps", "workflow")
+"""The packages, and the parts of features, in which the name of a reason is no evidence that the event is recorded."""
 
 
 def parsed_sources(words: Collection[str]) -> Iterator[tuple[Path, ast.Module]]:
@@ -29,6 +30,11 @@ def parsed_sources(words: Collection[str]) -> Iterator[tuple[Path, ast.Module]]:
             text = path.read_text("utf-8")
             if any(word in text for word in words):
                 yield path, ast.parse(text)
+
+
+def is_client(path: Path) -> bool:
+    package, *rest = path.relative_to(PACKAGE).with_suffix("").parts
+    return package in CLIENT_PACKAGES or (package == "features" and len(rest) > 1 and rest[1] in CLIENT_PARTS)
 
 
 def string_constants(node: ast.AST) -> set[str]:
@@ -77,7 +83,7 @@ def test_every_recorded_reason_is_declared() -> None:
 
 def test_every_declared_reason_is_recorded() -> None:
     sources = parsed_sources([f'"{name}"' for name in CATALOG])
-    trees = [tree for path, tree in sources if path.relative_to(PACKAGE).parts[0] not in CLIENT_PACKAGES]
+    trees = [tree for path, tree in sources if not is_client(path)]
     literals = {c for tree in trees for c in string_constants(tree)}
     assert [name for name in CATALOG if name not in literals] == []
 

@@ -54,6 +54,8 @@ def test_store_guard_and_agent_have_no_lazy_imports() -> None:
     assert all((PACKAGE / package).is_dir() for package in LONG_RUNNING_PACKAGES)
     sources = [
         *PACKAGE.glob("*.py"),
+        *PACKAGE.glob("features/*/agent.py"),
+        *PACKAGE.glob("features/*/agent/**/*.py"),
         *(source for package in LONG_RUNNING_PACKAGES for source in (PACKAGE / package).rglob("*.py")),
     ]
     lazy_imports = {

@@ -289,7 +289,8 @@ def test_standalone_client_is_importable_and_contains_no_node_code(tmp_path: Pat
 
 def test_standalone_client_contains_workflows_that_need_only_its_dependencies(tmp_path: Path) -> None:
     client.copy_modules(tmp_path)
-    files = sorted(Path("hasys/workflows").rglob("*.py"))
+    patterns = "workflows/**/*.py", "features/*/workflow.py", "features/*/workflow/**/*.py"
+    files = sorted(file for pattern in patterns for file in Path("hasys").glob(pattern))
     assert [file for file in files if not (tmp_path / file).exists()] == []
     names = ", ".join(".".join(file.with_suffix("").parts) for file in files if file.stem != "__init__")
     code = (
