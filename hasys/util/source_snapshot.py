@@ -21,16 +21,18 @@ class SourceSnapshot:
     def __init__(self, root: ModuleType, packages: Iterable[str]) -> None:
         """Read the modules that are not loaded yet, in the ``packages`` below ``root`` and in their subpackages.
 
-        A package that is not installed is left out. Of the packages above one, only ``__init__.py`` is read.
+        A package can also be a single module, and is left out if it is not installed. Of the packages above it, only
+        ``__init__.py`` is read.
         """
         self._loaders: dict[str, _KeptSourceLoader] = {}
         for package in packages:
-            name, directory = root.__name__, root.__path__[0]
-            if os.path.isdir(os.path.join(directory, *package.split("."))):
-                for part in package.split("."):
-                    name, directory = f"{name}.{part}", os.path.join(directory, part)
-                    self._read_module(name, os.path.join(directory, "__init__.py"))
-                self._read_package(name, directory)
+            name, path = root.__name__, root.__path__[0]
+            for part in package.split("."):
+                name, path = f"{name}.{part}", os.path.join(path, part)
+                for file in filter(os.path.isfile, (f"{path}.py", os.path.join(path, "__init__.py"))):
+                    self._read_module(name, file)
+            if os.path.isdir(path):
+                self._read_package(name, path)
 
     def _read_module(self, name: str, path: str) -> None:
         if name not in sys.modules and name not in self._loaders:
