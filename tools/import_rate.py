@@ -19,10 +19,10 @@ from pathlib import Path
 
 from hasys.api.schema.manifest import load
 from hasys.api.schema.offline_validation import check_offline
-from hasys.importing import keepalived, pacemaker, patroni, safekit, sources
-from hasys.importing.pacemaker import PacemakerImport
-from hasys.importing.pacemaker.installed_agents import find_pacemaker_commands, read_installed_agent
-from hasys.importing.result import ImportResult
+from hasys.features.migration.importing import keepalived, pacemaker, patroni, safekit, sources
+from hasys.features.migration.importing.pacemaker import PacemakerImport
+from hasys.features.migration.importing.pacemaker.installed_agents import find_pacemaker_commands, read_installed_agent
+from hasys.features.migration.importing.result import ImportResult
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Refused
 from hasys.model.text_file_decoding import decode

@@ -65,7 +65,7 @@ CONFIG_COMMANDS = {
     "edit": _command("edit:edit", _OBJECTS, msg("help_summary.edit", "Change an object in a text editor.")),
     "delete": _command("apply:delete", _OBJECTS, msg("help_summary.delete", "Delete objects.")),
     "import": _command(
-        "hasys.cli.commands.import_config:import_",
+        "hasys.features.migration.commands.import_config:import_",
         _OBJECTS,
         msg("help_summary.import", "Convert another product's configuration to manifests."),
     ),
@@ -344,7 +344,7 @@ COMMANDS = {
         msg("help_summary.command_files", "Watch a directory for command files and execute them."),
     ),
     # These former names have no counterpart in the tables above.
-    "adopt": _command("hasys.cli.commands.adopt:adopt"),
+    "adopt": _command("hasys.features.migration.commands.adopt:adopt"),
     "approve": _command("approve:approve"),
     "docs": _command("docs:docs"),
     "drain": _command("operations:drain"),

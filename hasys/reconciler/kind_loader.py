@@ -35,7 +35,7 @@ LATE_PACKAGES = (
     "api.schema", "comparison", "config.state", "conversion", "directories", "linux", "model", "monitors", "ocf",
     "reconciler", "resources", "util",
     "drill",
-    "adoption", "importing",
+    "features.migration.adoption", "features.migration.agent", "features.migration.importing",
     "features.backups.agent", "features.backups.mariadb", "features.backups.restic", "features.backups.restore",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
@@ -56,7 +56,7 @@ _Wire = Callable[[Components], Awaitable[None]]
 _Change = tuple[pb.Object, bool]
 
 # What the features add to the agent. See hasys.util.features.
-RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.adoption.agent:run_step")
+RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.features.migration.agent:run_step")
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
 

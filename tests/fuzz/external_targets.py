@@ -16,11 +16,11 @@ from typing import Any, TypeVar, cast
 from hasys.api.client.caller_certificate_identity import Authenticator
 from hasys.api.schema import manifest
 from hasys.api.schema.errors import Denied, decode_faults
+from hasys.features.migration.importing import hasys_v5, keepalived
 from hasys.guard import arbiter_disk, crash_log
 from hasys.guard.client import parse_fence_reports
 from hasys.guard.injected_dependencies import CrashLogFile
 from hasys.guard.undelivered_reports import FenceReport
-from hasys.importing import hasys_v5, keepalived
 from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim
 from hasys.lease.wire import parse_secret
 from hasys.model import drbd_status as model_drbd_status

@@ -12,7 +12,7 @@ RULES = {
     "call systemctl through hasys.util.systemd": (
         r"""(?<!\bin )[\[(]\s*["'](/[\w/]+/)?systemctl["']""",
         {
-            "adoption/patroni/inspection.py": "the command runs on another node",
+            "features/migration/adoption/patroni/inspection.py": "the command runs on another node",
             "lab/booted.py": "the command runs on a machine of the lab",
             "node/doctor/software_versions.py": "it reads the version like that of any program",
             "util/systemd.py": "the definition of the default reboot command in node.yaml",

@@ -11,8 +11,8 @@ from hasys.api.schema.manifest import InvalidManifest, load
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.render import dump_yaml, to_json
 from hasys.api.schema.validation import check_object
-from hasys.importing import detection, hasys_v5, keepalived, pacemaker, patroni, safekit
-from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error
+from hasys.features.migration.importing import detection, hasys_v5, keepalived, pacemaker, patroni, safekit
+from hasys.features.migration.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg

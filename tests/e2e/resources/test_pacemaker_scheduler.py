@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.importing import pacemaker
+from hasys.features.migration.importing import pacemaker
 from tests.support.cli.import_results import specs
 
 SIMULATOR = shutil.which("crm_simulate", path=f"/usr/sbin:{os.defpath}") or ""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.importing import pacemaker
+from hasys.features.migration.importing import pacemaker
 from tests.support.cli.import_results import specs
 from tests.support.cli.pacemaker_samples import SHOP_CRM, SYNTAX_CRM
 

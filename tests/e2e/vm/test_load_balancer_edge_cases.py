@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from hasys.importing import keepalived
+from hasys.features.migration.importing import keepalived
 from hasys.lab.shell import in_netns, run, until
 from tests.e2e.vm.director import PORT, DirectorEnv, RealServer, count_by_server
 from tests.e2e.vm.guests import NET, SLOW_TIMEOUT, VIP, missing_prerequisite

@@ -138,7 +138,9 @@ async def test_warnings_around_a_reply_are_ignored(node: Any) -> None:
 
 
 async def test_setup_of_another_product_is_described(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.adoption.keepalived.planning.describe_node", lambda config, unit: f'"{config}"')
+    monkeypatch.setattr(
+        "hasys.features.migration.adoption.keepalived.planning.describe_node", lambda config, unit: f'"{config}"'
+    )
     node.noise = b"a warning\n"
     assert await call_step(node, "n1", service_steps.describe_setup("keepalived", "/a", "")) == '"/a"'
 

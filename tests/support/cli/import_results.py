@@ -7,7 +7,7 @@ from typing import Any
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_objects
-from hasys.importing.result import ImportResult
+from hasys.features.migration.importing.result import ImportResult
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.builders import CommandLog
 

@@ -94,7 +94,7 @@ def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tu
     cls=CommandWithForms,
     forms={
         "--module": ("hasys.cli.commands.module.commands", "install"),
-        "--from": ("hasys.cli.commands.adopt", "adopt"),
+        "--from": ("hasys.features.migration.commands.adopt", "adopt"),
     },
 )
 @click.argument("unit", nargs=-1)

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from hasys.adoption.patroni.vip_manager import VipManager, start_on_leader
+from hasys.features.migration.adoption.patroni.vip_manager import VipManager, start_on_leader
 from tests.support.lab.network import ip, private_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

@@ -1,5 +1,0 @@
-"""The adoption of a Pacemaker cluster that runs on Corosync."""
-
-from hasys.adoption.pacemaker.steps import Pacemaker
-
-PRODUCT = Pacemaker()

@@ -1,0 +1,1 @@
+"""Migrate from other products: convert their configuration, or take over a service while it runs."""

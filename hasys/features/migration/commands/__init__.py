@@ -1,0 +1,1 @@
+"""The commands ``hasys config import`` and ``hasys protect --from``."""
