@@ -24,10 +24,10 @@ from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
-from hasys.drill import disk_space, namespaces
+from hasys.drill import disk_space
 from hasys.drill.agent_messages import Cloned, ClonePass, send
 from hasys.drill.supervisor import lower_priority, report_errors, run_in_sandbox, watch
-from hasys.linux import syscalls
+from hasys.linux import namespaces, syscalls
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 

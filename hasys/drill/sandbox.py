@@ -17,10 +17,9 @@ from pathlib import Path
 
 import hasys
 from hasys.directories.storage import standby_read_only_mount
-from hasys.drill import namespaces
 from hasys.drill.clone import CLONE_SUBDIR
-from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
-from hasys.linux import cgroup
+from hasys.linux import cgroup, namespaces
+from hasys.linux.namespaces import NODEV, NOEXEC, NOSUID, READONLY
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused

@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.drill import disk_space, namespaces
+from hasys.drill import disk_space
 from hasys.drill.agent_messages import Failure, send
-from hasys.linux import syscalls
+from hasys.linux import namespaces, syscalls
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 

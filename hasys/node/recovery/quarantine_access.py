@@ -11,7 +11,7 @@ from pathlib import Path
 
 from hasys.config.state.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 from hasys.directories.storage import standby_read_only_mount
-from hasys.drill import namespaces
+from hasys.linux import namespaces
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused

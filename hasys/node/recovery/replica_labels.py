@@ -6,8 +6,7 @@ import subprocess
 from collections.abc import Sequence
 
 from hasys.directories.storage import standby_read_only_mount
-from hasys.drill import namespaces
-from hasys.linux import selinux
+from hasys.linux import namespaces, selinux
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import commands

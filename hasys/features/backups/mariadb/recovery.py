@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from hasys.drill import namespaces
 from hasys.drill.supervisor import fork
 from hasys.features.backups.mariadb import server
 from hasys.features.backups.mariadb.instances import LOGS_OFF, Instance, read_instance
@@ -24,6 +23,7 @@ from hasys.features.backups.mariadb.messages import (
     Reply,
     Request,
 )
+from hasys.linux import namespaces
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.util import dataclass_json

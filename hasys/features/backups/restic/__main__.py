@@ -8,9 +8,9 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.drill import namespaces
 from hasys.features.backups.restic import jobs
 from hasys.features.backups.restic.supervision import run_restic
+from hasys.linux import namespaces
 from hasys.util import dataclass_json
 
 _BACKGROUND_COMMANDS = ("backup", "check", "forget", "prune")

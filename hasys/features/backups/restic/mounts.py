@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.storage import standby_read_only_mount
-from hasys.drill import namespaces
 from hasys.features.backups.restic.jobs import TARGET_PATH, View
+from hasys.linux import namespaces
 from hasys.linux.syscalls import call_libc
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
 

@@ -13,9 +13,9 @@ from typing import get_type_hints
 
 from hasys.directories.clone.location import DIRECTORY_FLAGS, run_uncovered
 from hasys.directories.storage.whole_copy import WholeCopyRequest
-from hasys.drill.namespaces import set_parent_death_signal
 from hasys.features.backups.restore.records import STATE_DIR, Call, Layout, Reply
 from hasys.features.backups.restore.workspace import Workspace
+from hasys.linux.namespaces import set_parent_death_signal
 from hasys.model.coded_messages import concat
 from hasys.model.data_restore import Source
 from hasys.model.errors import HasysError

@@ -218,7 +218,7 @@ def test_view_is_read_only_in_an_existing_private_mount_namespace(tmp_path: Path
 _UNCOVER = """
 import os, subprocess, sys
 from hasys.directories.storage import standby_read_only_mount as view
-from hasys.drill import namespaces
+from hasys.linux import namespaces
 path = sys.argv[1]
 subprocess.run(["mount", "--make-rshared", "/"], check=True)
 view.mount_view(path, hidden=True)

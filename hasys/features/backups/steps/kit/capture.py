@@ -19,13 +19,13 @@ from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.config.state.quarantine import disk_usage
-from hasys.drill.namespaces import set_parent_death_signal
 from hasys.features.backups.steps.kit import contents, layout
 from hasys.features.backups.steps.kit.group_setup import describe_setup
 from hasys.features.backups.steps.kit.layout import GroupSetup, KitIndex
 from hasys.features.backups.steps.kit.package_files import PackageFiles, locate
 from hasys.features.backups.steps.kit.relations import list_kit_groups, list_unreplicated, select_group
 from hasys.features.backups.steps.kit.stored_objects import read_state, select_grouped
+from hasys.linux.namespaces import set_parent_death_signal
 from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import COVERAGE_PREFIXES
 from hasys.model.errors import HasysError

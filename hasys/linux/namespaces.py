@@ -1,4 +1,4 @@
-"""Wrappers for the Linux namespace and mount calls that build the sandbox. All of them raise ``OSError``."""
+"""Wrappers for the namespace and mount calls, as for the sandbox of a drill. All of them raise ``OSError``."""
 
 from __future__ import annotations
 
