@@ -35,7 +35,9 @@ DOCTOR_COMMANDS = {
         "what_if:what_if", _COMMANDS, msg("help_summary.what_if", "Predict what would happen if a node failed now.")
     ),
     "drill": _command(
-        "drill:drill", _COMMANDS, msg("help_summary.drill", "Test whether a group would start on another node.")
+        "hasys.cli.commands.drill:drill",
+        _COMMANDS,
+        msg("help_summary.drill", "Test whether a group would start on another node."),
     ),
     "networks": _command(
         "networks:networks",

@@ -6,6 +6,8 @@ import re
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from hasys.model.errors import Refused
+
 MAX_LIMIT_SECONDS = 3600
 MAX_KEEP_SECONDS = 7 * 86_400
 SNAPSHOT_ID = re.compile(r"[0-9a-fA-F]{4,64}")
@@ -50,3 +52,7 @@ class DrillOptions:
             values.get("--backup", ""),
             int(values.get("--for", "0").removesuffix("s")),
         )
+
+
+class DrillInconclusive(Refused):
+    """A drill started but ended for a reason that says nothing about the group."""

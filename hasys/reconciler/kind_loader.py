@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from importlib import import_module
 from pkgutil import iter_modules
@@ -25,7 +25,7 @@ from hasys.reconciler import kinds
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.components import Components
 from hasys.resources.registry import load_implementation
-from hasys.util.features import Hook
+from hasys.util.features import Hook, missing_feature
 from hasys.util.source_snapshot import SourceSnapshot
 from hasys.v1 import objects_pb2 as pb
 
@@ -56,6 +56,7 @@ _Wire = Callable[[Components], Awaitable[None]]
 _Change = tuple[pb.Object, bool]
 
 # What the features add to the agent. See hasys.util.features.
+DRILLS: Hook[type[Drills]] = Hook("hasys.reconciler.drills:DrillService")
 RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.features.migration.agent:run_step")
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
@@ -82,6 +83,30 @@ def import_all_kinds() -> None:
         import_kind(kind.field)
     import_kind(COMPARISON)
     import_kind(BACKUPS)
+
+
+class Drills:
+    """What the agent asks of the feature of drills, which overrides all of it. Without the feature, no drill runs."""
+
+    def __init__(self, agent: Components, kinds: KindLoader) -> None:
+        self._agent, self._kinds = agent, kinds
+
+    @property
+    def progress(self) -> int:
+        """A number that rises whenever the running drill begins its timeout again."""
+        return 0
+
+    def start(self) -> None:
+        """Start the components, and register the handlers of their steps."""
+
+    def abort_for_group_start(self, group: str) -> None:
+        """Abort any running drill because ``group`` is starting on this node. This does not block."""
+
+    def abort_if_released(self, name: str) -> None:
+        """Abort a drill of this group if the group is deleted or stopped."""
+
+    async def run_requested(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:
+        raise missing_feature("drills")
 
 
 class KindLoader:

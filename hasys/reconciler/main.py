@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import signal
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -21,7 +21,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.node_steps import backup_steps, group_steps
+from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import (
     NodeStep,
 )
@@ -39,10 +39,6 @@ from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
 from hasys.reconciler.cluster.store_client import StoreClient, WatchBatch, merge_initial_listing
 from hasys.reconciler.components import Components
-from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
-from hasys.reconciler.drills.coordinator import DrillCoordinator
-from hasys.reconciler.drills.inspections import Inspections
-from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.groups.local_shutdown import LocalShutdown
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
@@ -58,15 +54,11 @@ from hasys.reconciler.host.local_operations import LocalOperations
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.host.post_failover_reboot import RebootHandler
 from hasys.reconciler.host.process_restarter import ProcessRestarter
-from hasys.reconciler.kind_loader import KindLoader
+from hasys.reconciler.kind_loader import DRILLS, Drills, KindLoader
 from hasys.reconciler.monitoring.disk_space import DiskSpaceWatcher
 from hasys.reconciler.network.connection_hold_filter import HoldFilter, hold_table_name
 from hasys.reconciler.network.connection_holds import ConnectionHolds
 from hasys.reconciler.network.farm_lookup import find_farm
-from hasys.reconciler.replicas.interfaces import (
-    DATABASE_REPLICAS,
-    DIRECTORY_REPLICAS,
-)
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
@@ -76,13 +68,14 @@ from hasys.resources.registry import DriverFactory
 from hasys.resources.virtual_ip.busy_connections import read_activity
 from hasys.util import group_state_files
 from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
-from hasys.util.features import missing_feature
 from hasys.util.group_state_files import GroupState
 from hasys.util.package_holds import PackageHolds
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
+
+_Drills = DRILLS.find() or Drills
 
 REANNOUNCE_REASONS = frozenset({"ForeignAddressRemoved", "OathEnded"})
 """The reasons of events after which network neighbors may associate an address with the wrong node."""
@@ -131,21 +124,7 @@ class Agent(Components):
         self._kinds = KindLoader(self, self._apply_changes)
         self._previous = ObjectCache(node)
         """The objects of the previous agent, which may have run replicas of groups that have since been deleted."""
-        self._drills = DrillCoordinator(
-            node,
-            cgroup,
-            cache,
-            lambda group: self.services[DIRECTORY_REPLICAS].freeze_replica(group),
-            lambda resource: self.services[DATABASE_REPLICAS].get_or_create_replica(resource).get_replica(),
-            config.run_dir,
-            config.data_dir,
-            self._load_backups,
-            lambda directories: self.services[DIRECTORY_REPLICAS].clone_for_drill(directories),
-        )
-        self._proofs = ProofDriller(node, cache, self._drills.run, self.store.report)
-        self._inspections = Inspections(
-            node, cache, self._drills, self._proofs, self.store.report, tasks, config.run_dir
-        )
+        self._drills = _Drills(self, self._kinds)
         self._common_start = config.common_start
         reboot_actions = self._run_reboot, partial(self._record_node_event, "NodeNotRebooted")
         self._reboot_handler = RebootHandler(node, config.reboot, cache, self.records, reboot_actions)
@@ -218,8 +197,7 @@ class Agent(Components):
 
     async def _execute_operations(self) -> None:
         rebuild = group_steps.rebuild.handled_by(lambda request: rebuild_replicas(request, self.node, self.services))
-        inspect = group_steps.inspect_in_drill.handled_by(self._inspections.start)
-        self.step_handlers.update([rebuild, inspect, group_steps.cancel_drill.handled_by(self._inspections.cancel)])
+        self.step_handlers.update([rebuild])
         executor = CommandExecutor(
             self.node,
             Cgroup(self.cgroup.path / AGENT_DIR),
@@ -228,7 +206,7 @@ class Agent(Components):
             self.store.report,
             ProcessRestarter(self.config.run_dir),
             self._get_step_handler,
-            self._run_drill,
+            self._drills.run_requested,
             self.config.path,
             restart_group=lambda group, only: self._require_group(group).restart_in_place(only),
             get_level=lambda: self.cache.level,
@@ -247,17 +225,6 @@ class Agent(Components):
         )
         self.start(local, self._local_stops)
         await executor.run(self.store.watch_operations())
-
-    async def _run_drill(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:
-        await self._kinds.prepare_request()
-        return await self._proofs.run_requested(groups, timeout, from_backup)
-
-    async def _load_backups(self) -> FindSnapshot:
-        with anyio.CancelScope(shield=True):  # An aborted drill must not leave the service half loaded.
-            await self._kinds.load(backup_steps.SERVICE)
-        if (find_snapshot := self.services.get(FIND_SNAPSHOT)) is None:
-            raise missing_feature("backups")
-        return find_snapshot
 
     async def _get_step_handler(self, step: NodeStep[..., Any]) -> Callable[..., Any]:
         await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
@@ -304,15 +271,12 @@ class Agent(Components):
     async def start_all(self) -> None:
         """Start all components. The local addresses are read first, because the other components rely on them."""
         await self.addresses.refresh_with_retry()
-        node, cache, store = self.node, self.cache, self.store
+        node, cache = self.node, self.cache
         self.start(self.addresses, self._connection_holds, self.queue, self.guard, self.reporter, self.outputs)
         self.start(self.disk_cache, self.guard_reporter, self.member_sender, self.policy, self.standby_sender)
         self.start(self.monitors, self.readiness, self.networks, self._adoptions, self._supervision, self.history)
         self.start(
             self._reboot_handler,
-            self._proofs,
-            self._inspections,
-            DrillScheduler(node, cache, self._proofs.run_requested, store.report, self.reporter.record_event),
             QuarantineReporter(node, self.quarantine, cache, self.reporter.deliver),
             DamageWatcher(self.config, self.reporter.deliver),
         )
@@ -321,7 +285,7 @@ class Agent(Components):
         self.start(disk_space, ServiceReporter(self, self.context.local_stops))
         self.tasks.start_soon(run_until_cancelled, "events", self.reporter.keep_events)
         self.tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
-        self.tasks.start_soon(self._drills.start)
+        self._drills.start()
         self.tasks.start_soon(self._kinds.load_comparison)
         self.tasks.start_soon(run_until_cancelled, "runs", self._execute_operations)
 

@@ -34,7 +34,7 @@ from hasys.drill.clients import SandboxRecord
 from hasys.linux import procfs
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
-from hasys.model.drill_options import SNAPSHOT_ID, DrillOptions
+from hasys.model.drill_options import SNAPSHOT_ID, DrillInconclusive, DrillOptions
 from hasys.model.errors import HasysError, Refused
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.model.snapshots import unknown_snapshot
@@ -66,10 +66,6 @@ DEFAULT_LIMIT_SECONDS = 1800.0
 """The only timeout that progress extends. With any other, a user may test the time of a recovery."""
 _LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
 """A command prefix that gives other processes priority on the disk."""
-
-
-class DrillInconclusive(Refused):
-    """A drill started but ended for a reason that says nothing about the group."""
 
 
 @dataclass

@@ -18,11 +18,11 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.proofs import ProofMethod, ProofOutcome
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, event_time, seconds
+from hasys.model.drill_options import DrillInconclusive
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import NodeState, Phase
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
-from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

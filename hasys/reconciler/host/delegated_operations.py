@@ -42,10 +42,10 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import concat, msg
+from hasys.model.drill_options import DrillInconclusive
 from hasys.model.errors import HasysError, Refused, code_of
 from hasys.model.output_decoding import decode_output
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
-from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.host.process_restarter import ProcessRestarter
 from hasys.reconciler.host.step_progress import StepDeadline, is_long_step
 from hasys.resources import fence_agent, fence_sequence

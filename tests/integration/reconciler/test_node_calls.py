@@ -24,6 +24,7 @@ from hasys.features.backups.agent.restores.service import RestoreService
 from hasys.features.backups.steps.setup import steps as backup_setup
 from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.drill_options import DrillInconclusive
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.model.major_upgrade_steps import Step, StepReport, StepRequest
 from hasys.model.node_jobs import JobReport
@@ -33,7 +34,6 @@ from hasys.node import jobs, witness_job_step
 from hasys.node.preparation import job as preparation_job
 from hasys.node.protection import step_command as service_command
 from hasys.node.volumes import step_command as volume_command
-from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.host.delegated_operations import CommandExecutor
 from hasys.reconciler.replicas.postgresql import database_requests
 from hasys.resources.adoption_records import RuntimeRecords

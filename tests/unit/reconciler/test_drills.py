@@ -9,8 +9,9 @@ from unittest.mock import AsyncMock, Mock
 import anyio
 import pytest
 
+from hasys.model.drill_options import DrillInconclusive
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.drills.coordinator import Drill, DrillCoordinator, DrillInconclusive
+from hasys.reconciler.drills.coordinator import Drill, DrillCoordinator
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import DiskProbe
 from hasys.v1 import objects_pb2 as pb

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from hasys.reconciler.drills.coordinator import DrillInconclusive
+from hasys.model.drill_options import DrillInconclusive
 from hasys.reconciler.drills.scheduler import FIRST_RETRY_SECONDS, LIMIT_SECONDS, ProofDriller
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
