@@ -29,7 +29,7 @@ import psutil
 
 from bench.failover import describe_host, format_table
 from hasys.directories.clone import location
-from hasys.drill.clone import DirectoryClone
+from hasys.features.drills.sandbox.clone import DirectoryClone
 from hasys.lab.shell import run
 from tests.support.directories import environment
 from tests.support.directories.clones import open_on_disk, read_result, start_clone

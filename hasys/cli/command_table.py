@@ -35,7 +35,7 @@ DOCTOR_COMMANDS = {
         "what_if:what_if", _COMMANDS, msg("help_summary.what_if", "Predict what would happen if a node failed now.")
     ),
     "drill": _command(
-        "hasys.cli.commands.drill:drill",
+        "hasys.features.drills.commands:drill",
         _COMMANDS,
         msg("help_summary.drill", "Test whether a group would start on another node."),
     ),

@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 LATE_PACKAGES = (
     "api.schema", "comparison", "config.state", "conversion", "directories", "linux", "model", "monitors", "ocf",
     "reconciler", "resources", "util",
-    "drill",
+    "features.drills.agent", "features.drills.sandbox",
     "features.migration.adoption", "features.migration.agent", "features.migration.importing",
     "features.backups.agent", "features.backups.mariadb", "features.backups.restic", "features.backups.restore",
 )  # fmt: skip
@@ -56,7 +56,7 @@ _Wire = Callable[[Components], Awaitable[None]]
 _Change = tuple[pb.Object, bool]
 
 # What the features add to the agent. See hasys.util.features.
-DRILLS: Hook[type[Drills]] = Hook("hasys.reconciler.drills:DrillService")
+DRILLS: Hook[type[Drills]] = Hook("hasys.features.drills.agent:DrillService")
 RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.features.migration.agent:run_step")
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")

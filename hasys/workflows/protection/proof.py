@@ -8,6 +8,7 @@ from hasys.api.schema.data_holders import has_current_replicas
 from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.proofs import ProofOutcome
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.features.drills.workflow import run_drill
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.placement_records import Phase
@@ -15,7 +16,6 @@ from hasys.util.cancellation import finish_despite_cancellation
 from hasys.util.waiting import Attempts
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.drill import run_drill
 from hasys.workflows.operations import report_job_wait, run_operation_or_raise, with_job_wait
 from hasys.workflows.progress import ProgressCallback
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.drill import clone, disk_space
+from hasys.features.drills.sandbox import clone, disk_space
 from hasys.lab.shell import until
 from hasys.model.errors import Refused
 

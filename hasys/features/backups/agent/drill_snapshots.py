@@ -13,16 +13,16 @@ from hasys.api.schema.data_holders import has_latest_files
 from hasys.api.schema.group_backups import owner_of
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.config import NodeConfig
-from hasys.drill.agent_messages import Outcome
-from hasys.drill.clone import CLONE_SUBDIR
 from hasys.features.backups.restic.mariadb_replay import roll_forward
 from hasys.features.backups.restic.repository import Repository, open_repository
+from hasys.features.drills.agent.backups import STEP_KIND
+from hasys.features.drills.sandbox.agent_messages import Outcome
+from hasys.features.drills.sandbox.clone import CLONE_SUBDIR
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import Snapshot, format_time, select_snapshot
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import set_reported_prose
-from hasys.reconciler.drills.backups import STEP_KIND
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -9,8 +9,8 @@ from hasys.features.backups.agent.backups.interfaces import BACKUPS
 from hasys.features.backups.agent.backups.secret_fetcher import SecretFetcher
 from hasys.features.backups.agent.backups.service import BackupService
 from hasys.features.backups.agent.drill_snapshots import find_snapshot
+from hasys.features.drills.agent.backups import FIND_SNAPSHOT, FindSnapshot
 from hasys.reconciler.components import Components
-from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
 
 
 async def wire(agent: Components) -> None:

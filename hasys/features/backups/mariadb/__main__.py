@@ -16,10 +16,10 @@ from pathlib import Path
 
 from hasys.directories.fs.syscalls import sync_file_system
 from hasys.directories.storage.standby_read_only_mount import unmount_in_namespace
-from hasys.drill import sandbox, supervisor
 from hasys.features.backups.mariadb import instances, recovery
 from hasys.features.backups.mariadb.log_chain import HISTORY_MARK
 from hasys.features.backups.mariadb.messages import WORK_SUBDIR, Request
+from hasys.features.drills.sandbox import sandbox, supervisor
 from hasys.linux import namespaces
 from hasys.model.coded_messages import msg
 from hasys.util import dataclass_json

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeAlias
 
-from hasys.drill.agent_messages import Failure
+from hasys.features.drills.sandbox.agent_messages import Failure
 from hasys.model.value_class import value_class
 
 WORK_SUBDIR = ".hasys"

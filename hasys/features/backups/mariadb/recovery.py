@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from hasys.drill.supervisor import fork
 from hasys.features.backups.mariadb import server
 from hasys.features.backups.mariadb.instances import LOGS_OFF, Instance, read_instance
 from hasys.features.backups.mariadb.log_chain import LogChain, LogDirectory, format_second, unsuitable_backup
@@ -23,6 +22,7 @@ from hasys.features.backups.mariadb.messages import (
     Reply,
     Request,
 )
+from hasys.features.drills.sandbox.supervisor import fork
 from hasys.linux import namespaces
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused

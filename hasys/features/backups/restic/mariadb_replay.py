@@ -14,7 +14,6 @@ from pathlib import Path
 import anyio
 from anyio.streams.buffered import BufferedByteReceiveStream
 
-from hasys.drill.agent_messages import Failure
 from hasys.features.backups.mariadb.messages import (
     FETCHED_SUBDIR,
     FetchFile,
@@ -25,6 +24,7 @@ from hasys.features.backups.mariadb.messages import (
     Request,
 )
 from hasys.features.backups.restic.repository import Repository
+from hasys.features.drills.sandbox.agent_messages import Failure
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import Snapshot

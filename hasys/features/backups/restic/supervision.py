@@ -14,10 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.drill import disk_space
 from hasys.features.backups.restic import jobs
 from hasys.features.backups.restic.errors import DENIED_PATTERN, FULL_PATTERN
 from hasys.features.backups.restic.jobs import ResticJob
+from hasys.features.drills.sandbox import disk_space
 from hasys.linux import namespaces, procfs
 from hasys.linux.file_attributes import remove_acls
 from hasys.util.waiting import wait_until

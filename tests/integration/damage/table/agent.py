@@ -18,12 +18,12 @@ from hasys.comparison.machine import Machine
 from hasys.config.state import damage_notices, records, shutdown_record
 from hasys.config.state.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.features.backups.restore.records import Copy, read_record, write_record
+from hasys.features.drills.agent.coordinator import DrillCoordinator
 from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.scheduled_jobs import CONFFILE_DIR
 from hasys.model.two_node_replica_record import LocalRecord
 from hasys.reconciler.cluster import event_outbox, persistent_object_cache
-from hasys.reconciler.drills.coordinator import DrillCoordinator
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.replicas.postgresql import two_node_record_file
 from hasys.resources.ocf.leftovers import Leftovers
@@ -319,7 +319,7 @@ FILES = [
     ),
     *record_files(
         "data/drill.json",
-        ("reconciler/drills/coordinator.py:_list_clones",),
+        ("features/drills/agent/coordinator.py:_list_clones",),
         lambda root, version: anyio.run(_list_clone, root, version),
         lambda root: anyio.run(_remove_clones, root),
         Outcome.DROPPED,

@@ -14,11 +14,11 @@ import pytest
 
 from hasys.directories.control_protocol import Verify
 from hasys.directories.paths import BACKUP_WORKSPACE, DRILL_CLONE
-from hasys.drill.clone import DirectoryClone
 from hasys.features.backups.restic.jobs import View
 from hasys.features.backups.restic.repository import can_restore_holes
 from hasys.features.backups.restore.mirror import Mirror
 from hasys.features.backups.restore.objects import opened
+from hasys.features.drills.sandbox.clone import DirectoryClone
 from hasys.model.message_codes import DIFFERENT, SAME
 from hasys.model.snapshots import Snapshot
 from hasys.node.preparation.file_copy import copy_files

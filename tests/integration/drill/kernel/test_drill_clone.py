@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.drill import clone
-from hasys.drill.clone import CLONE_SUBDIR, DirectoryClone
+from hasys.features.drills.sandbox import clone
+from hasys.features.drills.sandbox.clone import CLONE_SUBDIR, DirectoryClone
 from hasys.model.errors import Refused
 from tests.support.messages import pattern
 

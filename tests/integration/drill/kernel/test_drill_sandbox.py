@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.drill.agent_messages import DrillMessage, Outcome, Step
+from hasys.features.drills.sandbox.agent_messages import DrillMessage, Outcome, Step
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.util import dataclass_json
 from hasys.v1 import api_pb2

@@ -12,8 +12,8 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.drill.clients import RECORD_NAME, SandboxRecord, run_client
-from hasys.drill.clone import CLONE_SUBDIR
+from hasys.features.drills.sandbox.clients import RECORD_NAME, SandboxRecord, run_client
+from hasys.features.drills.sandbox.clone import CLONE_SUBDIR
 from hasys.linux import procfs
 from hasys.model.errors import NotFound, Refused
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path

@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock, Mock
 import anyio
 import pytest
 
+from hasys.features.drills.agent.coordinator import Drill, DrillCoordinator
 from hasys.model.drill_options import DrillInconclusive
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.drills.coordinator import Drill, DrillCoordinator
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import DiskProbe
 from hasys.v1 import objects_pb2 as pb
@@ -106,7 +106,7 @@ async def test_timeout_counts_from_the_last_progress_of_a_restore(
     coordinator._open_replica = AsyncMock(return_value=Mock(drill_restorer=Mock(create_probe=lambda: probe)))
     monkeypatch.setattr(DiskProbe, "__call__", probe)
     monkeypatch.setattr(coordinator, "_restore_snapshots", lambda _: anyio.sleep_forever())
-    monkeypatch.setattr("hasys.reconciler.drills.coordinator.restore_backup", lambda *_: anyio.sleep_forever())
+    monkeypatch.setattr("hasys.features.drills.agent.coordinator.restore_backup", lambda *_: anyio.sleep_forever())
     report = await coordinator._run_with_timeout(Drill(["shop"], (), {}, pb.DrillReport(), **data), limit)
     assert report.trouble == english("agent.drill_timeout", seconds=str(limit))
     assert (round(anyio.current_time() - began), coordinator.progress > 0) == (ends_at, ends_at > limit)

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from hasys.features.drills.agent.scheduler import RETRY_SECONDS, DrillScheduler
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster.store_client import AgentReport
-from hasys.reconciler.drills.scheduler import RETRY_SECONDS, DrillScheduler
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

@@ -14,8 +14,8 @@ from hasys.api.schema.kinds import Resource, kind_name
 from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
-from hasys.drill.agent_messages import Finished, Outcome, Step, send
-from hasys.drill.systemd import SandboxSystemctl
+from hasys.features.drills.sandbox.agent_messages import Finished, Outcome, Step, send
+from hasys.features.drills.sandbox.systemd import SandboxSystemctl
 from hasys.linux import netlink
 from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError

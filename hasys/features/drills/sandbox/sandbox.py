@@ -17,7 +17,7 @@ from pathlib import Path
 
 import hasys
 from hasys.directories.storage import standby_read_only_mount
-from hasys.drill.clone import CLONE_SUBDIR
+from hasys.features.drills.sandbox.clone import CLONE_SUBDIR
 from hasys.linux import cgroup, namespaces
 from hasys.linux.namespaces import NODEV, NOEXEC, NOSUID, READONLY
 from hasys.model import mount_table

@@ -23,12 +23,12 @@ from hasys.cli.output.printing import make_time_formatter, output_option, print_
 from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
+from hasys.features.drills.workflow import cancel_drill, inspect_in_drill, run_drill, sandbox_node
 from hasys.model.coded_messages import msg
 from hasys.model.drill_options import BACKUP_NAME, MAX_KEEP_SECONDS, MAX_LIMIT_SECONDS, DrillOptions
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.snapshots import unknown_snapshot
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.drill import cancel_drill, inspect_in_drill, run_drill, sandbox_node
 
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
 
@@ -138,7 +138,7 @@ def _make_options(
 
 
 def _run_client(group: str, command: Sequence[str], node: str) -> int:
-    from hasys.drill.clients import describe_no_sandbox, run_client
+    from hasys.features.drills.sandbox.clients import describe_no_sandbox, run_client
     from hasys.node.config_discovery import load_local_config
 
     if not command or node:

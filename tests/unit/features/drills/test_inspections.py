@@ -13,12 +13,12 @@ import pytest
 from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import parse_command
 from hasys.api.schema.operation_validation import drilled_groups
-from hasys.drill.agent_messages import Finished
+from hasys.features.drills.agent.coordinator import Drill, DrillCoordinator
+from hasys.features.drills.agent.inspections import POLL_SECONDS, Inspections
+from hasys.features.drills.agent.scheduler import ProofDriller
+from hasys.features.drills.sandbox.agent_messages import Finished
 from hasys.model.drill_options import DrillOptions
 from hasys.model.errors import Refused, Unavailable
-from hasys.reconciler.drills.coordinator import Drill, DrillCoordinator
-from hasys.reconciler.drills.inspections import POLL_SECONDS, Inspections
-from hasys.reconciler.drills.scheduler import ProofDriller
 from hasys.resources.application.cgroup import Cgroup
 from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb

@@ -13,7 +13,7 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.config.state.quarantine import NoSpace
-from hasys.drill.agent_messages import Outcome
+from hasys.features.drills.sandbox.agent_messages import Outcome
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryTarget

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.drill.sandbox import select_mount_points
+from hasys.features.drills.sandbox.sandbox import select_mount_points
 
 MOUNTINFO = """\
 1 0 8:1 / / rw - ext4 /dev/sda1 rw

@@ -1,8 +1,8 @@
 """Coordinate a drill on this node: clone the groups' data, run their resources, and discard everything.
 
-The work is done by separate processes (see :mod:`hasys.drill`). When a group really starts on this node, they are
-killed immediately and the start does not wait for them. The directories are listed in a file before they are cloned, so
-that the next agent can clean up if this one is killed.
+The work is done by separate processes (see :mod:`hasys.features.drills.sandbox`). When a group really starts on this
+node, they are killed immediately and the start does not wait for them. The directories are listed in a file before they
+are cloned, so that the next agent can clean up if this one is killed.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
 from hasys.config.state import records
 from hasys.directories.paths import DRILL_CLONE
-from hasys.drill import agent_messages
-from hasys.drill.agent_messages import ClonePass
-from hasys.drill.clients import SandboxRecord
+from hasys.features.drills.agent.backups import STEP_KIND, FindSnapshot, restore_backup
+from hasys.features.drills.sandbox import agent_messages
+from hasys.features.drills.sandbox.agent_messages import ClonePass
+from hasys.features.drills.sandbox.clients import SandboxRecord
 from hasys.linux import procfs
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
@@ -40,7 +41,6 @@ from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.model.snapshots import unknown_snapshot
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import set_reported_prose
-from hasys.reconciler.drills.backups import STEP_KIND, FindSnapshot, restore_backup
 from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import Deadline, DiskProbe, ProgressProbe

@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.drill import disk_space
-from hasys.drill.agent_messages import Failure, send
+from hasys.features.drills.sandbox import disk_space
+from hasys.features.drills.sandbox.agent_messages import Failure, send
 from hasys.linux import namespaces, syscalls
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError

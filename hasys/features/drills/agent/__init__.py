@@ -7,11 +7,11 @@ from collections.abc import Sequence
 import anyio
 
 from hasys.api.schema.node_steps import backup_steps, group_steps
+from hasys.features.drills.agent.backups import FIND_SNAPSHOT, FindSnapshot
+from hasys.features.drills.agent.coordinator import DrillCoordinator
+from hasys.features.drills.agent.inspections import Inspections
+from hasys.features.drills.agent.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.components import Components
-from hasys.reconciler.drills.backups import FIND_SNAPSHOT, FindSnapshot
-from hasys.reconciler.drills.coordinator import DrillCoordinator
-from hasys.reconciler.drills.inspections import Inspections
-from hasys.reconciler.drills.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.kind_loader import Drills, KindLoader
 from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS, DIRECTORY_REPLICAS
 from hasys.util.features import missing_feature

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from hasys.features.drills.agent.scheduler import FIRST_RETRY_SECONDS, LIMIT_SECONDS, ProofDriller
 from hasys.model.drill_options import DrillInconclusive
-from hasys.reconciler.drills.scheduler import FIRST_RETRY_SECONDS, LIMIT_SECONDS, ProofDriller
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.stored_data import reported_directory

@@ -22,7 +22,7 @@ from contextlib import suppress
 
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import DRILL_CLONE, DRILL_WORKSPACE, METADATA_DIR
-from hasys.drill.disk_space import check_space_for_copy
+from hasys.features.drills.sandbox.disk_space import check_space_for_copy
 from hasys.linux.file_attributes import copy_attributes, read_xattrs
 from hasys.model.value_class import value_class
 

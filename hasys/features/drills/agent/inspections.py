@@ -16,14 +16,14 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.drill.clients import RECORD_NAME, SandboxRecord
+from hasys.features.drills.agent.coordinator import DrillCoordinator
+from hasys.features.drills.agent.scheduler import ProofDriller
+from hasys.features.drills.sandbox.clients import RECORD_NAME, SandboxRecord
 from hasys.model.coded_messages import msg
 from hasys.model.drill_options import DrillInconclusive, DrillOptions
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import AgentReport
-from hasys.reconciler.drills.coordinator import DrillCoordinator
-from hasys.reconciler.drills.scheduler import ProofDriller
 from hasys.util import dataclass_json
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb

@@ -49,7 +49,7 @@ def run_client(run_dir: Path, group: str, command: Sequence[str]) -> int:
         raise NotFound(describe_no_sandbox(group))
     if not record.is_running:
         raise NotFound(concat(record.end_reason, "; " * bool(record.end_reason), describe_no_sandbox(group)))
-    from hasys.drill.supervisor import lower_priority
+    from hasys.features.drills.sandbox.supervisor import lower_priority
 
     inherited = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     with subprocess.Popen(  # noqa: TID251  # The program inherits the standard streams, and has no timeout.
