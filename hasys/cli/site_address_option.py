@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hasys.cli.cluster_context_selection import CommandFunction
-from hasys.workflows.protection.per_site_virtual_ips import (
+from hasys.workflows.per_site_virtual_ips import (
     OPTION,
 )
 

@@ -31,8 +31,8 @@ from hasys.model.preparation import StandbyPlan
 from hasys.model.scheduled_jobs import Job, JobPlan
 from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import api_pb2 as api
+from hasys.workflows.group_settings.layout import Layout, layout_of
 from hasys.workflows.membership.members import evacuate_and_remove
-from hasys.workflows.protection.group_change.layout import Layout, layout_of
 from hasys.workflows.protection.jobs import hold_jobs
 from hasys.workflows.timed_stops import STOP_SECONDS
 from hasys.workflows.tracking import Superseded, track_command

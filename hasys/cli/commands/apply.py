@@ -36,11 +36,11 @@ from hasys.model.errors import NotFound, Refused, Unreached
 from hasys.util import waiting
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests, delete_objects, fetch_stored_objects
+from hasys.workflows.manifests.deletion_warnings import find_deletion_warnings
 from hasys.workflows.manifests.dropped_settings import DroppedSettings, find_dropped_settings
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings
-from hasys.workflows.protection.deletion_warnings import find_deletion_warnings
 from hasys.workflows.tracking import find_interrupted, track_command
 from hasys.workflows.wait import wait_until_running
 

@@ -24,11 +24,11 @@ from hasys.manager.protection.settings import load_protection
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.manager_protection import DATA_DIRECTORY, MANAGER_UNIT, ManagerProtection
+from hasys.node.address import complete_address, list_local_addresses
 from hasys.node.protection import inspection, manager_steps
-from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.node.protection.manager_inspection import inspect_manager
 from hasys.node.step_runner import require_root
-from hasys.workflows.protection import manager_protection as steps
+from hasys.workflows import manager_protection as steps
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection.unprotect import plan_unprotect
 

@@ -51,11 +51,11 @@ from hasys.util.systemd import UNIT_DIR
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manager_enrollment import NOTIFIER_PREFIX, notifier_name
+from hasys.workflows.manager_protection import find_manager_group
 from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_node, load_group, node_names
 from hasys.workflows.membership.members import add_member, check_no_group_stranded, remove_from_groups
 from hasys.workflows.membership.policy_changes import describe_policy, wait_for_policy_change
 from hasys.workflows.membership.replacement import include_node, replace_member
-from hasys.workflows.protection.manager_protection import find_manager_group
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option(

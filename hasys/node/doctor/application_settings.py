@@ -10,8 +10,8 @@ from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.node.doctor.host_checks import WARN, Finding
+from hasys.node.programs import query, show_unit
 from hasys.node.proof.risky_settings import check_postgresql, find_risks
-from hasys.node.protection.programs import query, show_unit
 from hasys.reconciler.cluster import persistent_object_cache
 
 

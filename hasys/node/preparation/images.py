@@ -12,7 +12,7 @@ from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
 from hasys.node.preparation.blueprint import list_names
 from hasys.node.preparation.channel import Channel
-from hasys.node.protection.programs import systemctl
+from hasys.node.programs import systemctl
 from hasys.util import commands, docker
 from hasys.util.files import replacing
 

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 
 from hasys.node.preparation.blueprint import Package
-from hasys.node.protection.programs import query
+from hasys.node.programs import query
 from hasys.util.files import read_or_empty
 from hasys.util.install_hints import APT, detect_package_manager
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from hasys.model.preparation import CRON_PLACEHOLDER
 from hasys.node.preparation.blueprint import Blueprint
 from hasys.node.preparation.inventory import Inventory
-from hasys.node.protection.programs import CHANGE_TIMEOUT_SECONDS, systemctl
+from hasys.node.programs import CHANGE_TIMEOUT_SECONDS, systemctl
 from hasys.util import commands, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 

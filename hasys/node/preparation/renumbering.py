@@ -19,7 +19,7 @@ from hasys.node.preparation.accounts import label
 from hasys.node.preparation.blueprint import GROUP, USER
 from hasys.node.preparation.entries import read_xattrs
 from hasys.node.preparation.journal import Journal, Move
-from hasys.node.protection.programs import systemctl
+from hasys.node.programs import systemctl
 from hasys.util import commands
 
 _VITAL_UNIT = re.compile(r"(hasys|dbus|sshd?[.@]|systemd-(?!timesyncd|resolved)|network|Network|user@|crond?\.).*")

@@ -30,8 +30,8 @@ from hasys.node.preparation.job import work_directory
 from hasys.node.preparation.journal import Journal, Unfinished
 from hasys.node.preparation.machine_settings import SettingsPlan, plan_settings
 from hasys.node.preparation.package_choice import select_changes
+from hasys.node.programs import show_unit, systemctl
 from hasys.node.protection.obstacles import check_other_writers
-from hasys.node.protection.programs import show_unit, systemctl
 from hasys.util import commands, systemd
 from hasys.util.files import replacing
 

@@ -14,10 +14,10 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
+from hasys.node.address import list_local_addresses
 from hasys.node.proof.activity import ActivityMeter
 from hasys.node.proof.request_choice import REQUEST_TIMEOUT_SECONDS, ProofRequest, RequestChooser, encode_url, port_of
 from hasys.node.proof.web_sites import WEB_SERVERS, find_web_sites
-from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.processes import ProcessFacts, find_listeners, inspect_processes, list_unit_processes
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from ipaddress import ip_address, ip_interface
 
 from hasys.model.unit_status import UnitStatus
-from hasys.node.protection.address import list_local_addresses
+from hasys.node.address import list_local_addresses
+from hasys.node.programs import query
 from hasys.node.protection.processes import inspect_processes, list_unit_processes
-from hasys.node.protection.programs import query
 
 _CONNECTION = re.compile(r"(?m)^(?:\S+ +){4}\[?(?:::ffff:)?([\da-f.:]+)\]?:(\d+) .*\bino:(\d+)")
 _BACKEND_PORTS = frozenset((1433, 1521, 3050, 3306, 5432, 5672, 6379, 6432, 8629, 9200, 11211, 27017))

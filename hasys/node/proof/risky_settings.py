@@ -20,9 +20,9 @@ from pathlib import Path
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.model.unit_status import UnitStatus
+from hasys.node.address import list_local_addresses
 from hasys.node.proof.own_address import find_address_mentions
 from hasys.node.proof.web_sites import tomcat_directories
-from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.processes import ProcessFacts, find_listeners, inspect_processes, list_unit_processes
 from hasys.util import commands
 from hasys.util.files import read_or_empty

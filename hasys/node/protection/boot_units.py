@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 from hasys.model.unit_status import UnitStatus
-from hasys.node.protection.programs import show_unit
+from hasys.node.programs import show_unit
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
 from hasys.util import systemd
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from hasys.model.machine_services import is_machine_unit
+from hasys.node.programs import show_unit
 from hasys.node.protection import processes
 from hasys.node.protection.generated import offers
-from hasys.node.protection.programs import show_unit
 from hasys.util import systemd
 
 

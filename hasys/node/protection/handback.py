@@ -16,10 +16,10 @@ from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
 from hasys.model.unit_status import UnitStatus
 from hasys.node.config_discovery import load_local_config
+from hasys.node.programs import show_unit, systemctl
 from hasys.node.protection import manager_steps, takeover
 from hasys.node.protection.boot_units import POSTGRESQL_CONFIG_DIR, find_postgresql_config, restore_generated_start
 from hasys.node.protection.generated import handover
-from hasys.node.protection.programs import show_unit, systemctl
 from hasys.node.protection.unit_jobs import run_job
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file

@@ -9,9 +9,9 @@ from itertools import islice
 from pathlib import Path
 
 from hasys.model.protected_paths import check_replicable_path
+from hasys.node.programs import query
 from hasys.node.protection.packages import Dpkg, PackageDatabase
 from hasys.node.protection.path_selection import PathSelection, entry_below, find_paths, is_within, walk_top
-from hasys.node.protection.programs import query
 
 MAX_UNPACKAGED_PATHS = 50
 

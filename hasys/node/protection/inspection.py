@@ -30,8 +30,9 @@ from hasys.model.service_protection import (
     UnitProfile,
 )
 from hasys.model.unit_status import UnitStatus
+from hasys.node.address import list_local_addresses
+from hasys.node.programs import show_unit
 from hasys.node.protection import obstacles, processes, skipped_units
-from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import HOMES, join_neighbors, select_for_application
 from hasys.node.protection.boot_units import find_boot_units
 from hasys.node.protection.data_search import add_found_data
@@ -41,7 +42,6 @@ from hasys.node.protection.module_choice import find_check_command
 from hasys.node.protection.packages import PackageDatabase, open_package_database
 from hasys.node.protection.path_selection import PathSelection, is_within, merge_selections
 from hasys.node.protection.prerequisites import fingerprint
-from hasys.node.protection.programs import show_unit
 from hasys.node.protection.service_links import find_engine
 from hasys.node.protection.service_paths import RunningService, examine_service
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES

@@ -10,7 +10,7 @@ from pathlib import Path
 from hasys.comparison.job_inventory import LocalJob
 from hasys.linux import procfs
 from hasys.model.scheduled_jobs import slice_name
-from hasys.node.protection.programs import show_unit
+from hasys.node.programs import show_unit
 
 
 def list_running(jobs: Iterable[LocalJob]) -> list[str]:

@@ -14,8 +14,8 @@ from hasys.model.errors import Refused
 from hasys.model.manager_protection import DATA_DIRECTORY, MANAGER_UNIT, ManagerCheck, ManagerProtection
 from hasys.model.service_protection import Findings, Listener, Prerequisites, ServiceProfile
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
+from hasys.node.programs import show_unit
 from hasys.node.protection.prerequisites import fingerprint
-from hasys.node.protection.programs import show_unit
 from hasys.util import systemd
 from hasys.util.files import read_or_empty
 

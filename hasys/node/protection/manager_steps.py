@@ -28,9 +28,9 @@ from hasys.model.service_protection import Findings, Prerequisites
 from hasys.node.installation import unit_files
 from hasys.node.installation.manager_systemd_units import SandboxedService, describe_missing_libraries
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
+from hasys.node.programs import show_unit, systemctl
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
-from hasys.node.protection.programs import show_unit, systemctl
 from hasys.util import dataclass_json, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.workflows.progress import ignore_progress

@@ -17,8 +17,8 @@ from hasys.node.protection.generated import offers
 from hasys.node.protection.job_search import find_jobs, scope_of
 from hasys.node.protection.module_choice import find_postgresql_directory
 from hasys.node.protection.service_survey import survey_services
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.protection.protect import Claims
 
 

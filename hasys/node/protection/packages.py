@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Protocol
 
-from hasys.node.protection.programs import query
+from hasys.node.programs import query
 from hasys.util.files import read_or_empty
 from hasys.util.install_hints import APT, DNF, ZYPPER, detect_package_manager, format_command
 

@@ -24,9 +24,9 @@ from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp, PathCheck, Release
 from hasys.model.protected_paths import is_within
 from hasys.model.service_protection import Findings
+from hasys.node.programs import show_unit
 from hasys.node.protection import processes
 from hasys.node.protection.handback import is_database_managed, wait_for_release
-from hasys.node.protection.programs import show_unit
 from hasys.resources.application.cgroup import GROUPS_DIR, REPLICAS_DIR
 from hasys.util.files import read_or_empty
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from hasys.linux.local_sockets import read_unix_listeners
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
+from hasys.node.programs import show_unit
 from hasys.node.protection import processes
 from hasys.node.protection.generated import offer_paths, offers
 from hasys.node.protection.hosted_applications import find_hosted_applications, find_unpackaged_paths
@@ -27,7 +28,6 @@ from hasys.node.protection.path_selection import (
     is_within,
     read_settings,
 )
-from hasys.node.protection.programs import show_unit
 
 _SHARED_USERS = frozenset(("root", "nobody", "daemon", "www-data", "apache", "wwwrun"))
 _DBCONFIG = Path("/etc/dbconfig-common")

@@ -15,14 +15,14 @@ from hasys.comparison.local_servers import Endpoint
 from hasys.linux import local_sockets
 from hasys.model.machine_services import serves_machine
 from hasys.model.unit_status import UnitStatus, parse_units
+from hasys.node.address import list_local_addresses
+from hasys.node.programs import show_unit
 from hasys.node.protection import processes
-from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.application_paths import select_for_application
 from hasys.node.protection.boot_units import find_wrappers
 from hasys.node.protection.generated import offers
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.path_selection import read_settings, walk_top
-from hasys.node.protection.programs import show_unit
 from hasys.node.protection.service_graph import ServiceGraph
 from hasys.node.protection.service_links import Service, find_links
 from hasys.node.protection.service_paths import RunningService, examine_service

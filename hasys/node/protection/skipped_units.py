@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 from hasys.model.coded_messages import msg
+from hasys.node.programs import show_unit
 from hasys.node.protection.generated import offers
 from hasys.node.protection.packages import PackageDatabase
 from hasys.node.protection.path_selection import PathSelection, is_within
-from hasys.node.protection.programs import show_unit
 from hasys.node.protection.service_paths import RunningService, examine_service
 
 _STATE_PARENTS = ("/var/lib", "/var/spool", "/var/opt")

@@ -15,12 +15,12 @@ from hasys.config.state import records
 from hasys.manager.protection.settings import load_protection
 from hasys.model.service_protection import Findings, Handback, Prerequisites
 from hasys.node.installation import notifier_service
+from hasys.node.programs import show_unit
 from hasys.node.protection import job_steps, manager_steps, path_changes
 from hasys.node.protection.handback import hand_back, remove_metadata_of
 from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
-from hasys.node.protection.programs import show_unit
 from hasys.node.protection.takeover import read_socket_units, take_over
 from hasys.node.step_runner import require_root
 from hasys.util import dataclass_json

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from hasys.model.service_protection import Takeover
 from hasys.model.unit_status import UnitStatus
+from hasys.node.programs import show_unit, systemctl
 from hasys.node.protection.boot_units import disable_generated_start
 from hasys.node.protection.generated import handover
-from hasys.node.protection.programs import show_unit, systemctl
 from hasys.node.protection.unit_jobs import run_job
 from hasys.util import systemd
 from hasys.util.files import read_or_empty

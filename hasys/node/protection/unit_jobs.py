@@ -6,7 +6,7 @@ from hasys.linux import disk_work, procfs
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.unit_status import TRANSITION_STATES, UnitStatus
-from hasys.node.protection.programs import CHANGE_TIMEOUT_SECONDS, show_unit
+from hasys.node.programs import CHANGE_TIMEOUT_SECONDS, show_unit
 from hasys.node.step_runner import note_progress
 from hasys.resources.systemd_unit.job_progress import find_database
 from hasys.util import commands, systemd

@@ -26,10 +26,10 @@ from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRES
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.manifests.warnings import find_warnings
 from hasys.workflows.node_calls import reachable_servers, run_on_node
+from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.operations import run_operation_or_raise, wait_for_stop
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command
 from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running

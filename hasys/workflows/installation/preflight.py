@@ -16,8 +16,8 @@ from hasys.modules.definition import Listener, Module, is_condition_met
 from hasys.modules.parameter_types import FALSE_WORDS
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import run_on_node
-from hasys.workflows.protection.node_selection import check_server_requirements
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
+from hasys.workflows.node_selection import check_server_requirements
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

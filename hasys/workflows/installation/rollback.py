@@ -18,11 +18,11 @@ from hasys.modules.definition import Module, PrepareStep, is_condition_met
 from hasys.util import dataclass_json
 from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.installation.upgrade import directory_paths
 from hasys.workflows.manifests.apply import delete_objects
 from hasys.workflows.node_calls import reachable_servers, run_on_node
 from hasys.workflows.operations import run_operation_or_raise
-from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.tracking import TrackedCommand, check_no_group_change, wait_for_abandoned_steps
 
 if TYPE_CHECKING:

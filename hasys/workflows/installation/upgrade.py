@@ -19,7 +19,7 @@ from hasys.model.protected_paths import is_within
 from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout
+from hasys.workflows.group_settings import layout
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -16,6 +16,7 @@ from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import address_conflict_checks, check_requirements
 from hasys.workflows.installation.upgrade import OBJECTS_KEY, SITE_ADDRESS_KEY, format_object_list
+from hasys.workflows.manager_protection import find_manager_group
 from hasys.workflows.membership.group_nodes import (
     GroupObjects,
     Interfaces,
@@ -27,9 +28,8 @@ from hasys.workflows.membership.group_nodes import (
     query_interfaces,
     update_group,
 )
+from hasys.workflows.per_site_virtual_ips import OPTION, VirtualAddress, parse_site_address
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.manager_protection import find_manager_group
-from hasys.workflows.protection.per_site_virtual_ips import OPTION, VirtualAddress, parse_site_address
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

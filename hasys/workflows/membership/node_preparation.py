@@ -20,12 +20,12 @@ from hasys.util.install_hints import placeholder
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
 from hasys.workflows.installation.preflight import supports_new_features
+from hasys.workflows.manager_protection import find_manager_group
 from hasys.workflows.membership.group_nodes import GroupObjects
 from hasys.workflows.node_calls import CallError, reachable_servers
+from hasys.workflows.node_selection import check_server_requirements
 from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.protection.jobs import copy_jobs, is_job_resource
-from hasys.workflows.protection.manager_protection import find_manager_group
-from hasys.workflows.protection.node_selection import check_server_requirements
 from hasys.workflows.protection.preparation import can_prepare, describe_plan
 from hasys.workflows.protection.protect import take_over_on
 from hasys.workflows.protection.repair import execute_repair, plan_repair

@@ -16,6 +16,7 @@ from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import manager_protection
 from hasys.workflows.installation.preflight import supports_new_features
 from hasys.workflows.membership import group_sites, node_preparation
 from hasys.workflows.membership.group_nodes import (
@@ -36,7 +37,6 @@ from hasys.workflows.membership.members import (
 )
 from hasys.workflows.membership.temporary_drain import drained_until_prepared
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.protection import manager_protection
 from hasys.workflows.resource_progress import ResyncWatch
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
 from hasys.util.install_hints import placeholder
-from hasys.workflows.protection.node_selection import check_server_requirements
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
+from hasys.workflows.node_selection import check_server_requirements
+from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.volumes.lookup import VolumeInfo, get_volume
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
 from hasys.util.install_hints import placeholder
-from hasys.workflows.protection.node_selection import check_server_requirements, format_nodes_with_priorities
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress
+from hasys.workflows.node_selection import check_server_requirements, format_nodes_with_priorities
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
 from hasys.util.install_hints import placeholder
-from hasys.workflows.protection.node_selection import (
+from hasys.workflows.node_selection import (
     check_server_requirements,
     eligible_nodes,
     format_nodes_with_priorities,

@@ -13,8 +13,8 @@ from hasys.model.errors import Refused
 from hasys.model.pgbouncer_settings import find_settings_error, not_installed_message, render_check_file
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import run_on_node
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 from hasys.workflows.postgresql.lookup import Database
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress, resolve_addresses
 from hasys.workflows.wait import wait_until_running
 
 if TYPE_CHECKING:

@@ -27,6 +27,7 @@ from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import manager_protection
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.new_services.directory import allows_split_brain
@@ -34,11 +35,11 @@ from hasys.workflows.node_calls import (
     call_step,
     reachable_servers,
 )
+from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.protection import manager_protection, service_manifest
+from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.jobs import add_jobs, has_job_differences, hold_jobs, wait_for_runs
-from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.protection.unprotect import read_boot_units, unprotect_group
 from hasys.workflows.tracking import track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_running

@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
+from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.protection.unit_checks import ask_database, choose_check
 
 DEFAULT_TIMEOUT_SECONDS = 90

@@ -26,6 +26,7 @@ from hasys.model.service_protection import BOOT_UNITS_LABEL, Handback
 from hasys.placement.replicated_data import data_of, records_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import rollback
+from hasys.workflows.installation.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.node_calls import (
     call_step,
     reachable_servers,
@@ -33,7 +34,6 @@ from hasys.workflows.node_calls import (
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.jobs import GATING_STEPS, wait_for_gated_runs
-from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_gone
 

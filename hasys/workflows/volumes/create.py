@@ -29,8 +29,8 @@ from hasys.model.drbd_volume_config import (
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
+from hasys.workflows.node_selection import eligible_nodes
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.protection.node_selection import eligible_nodes
 from hasys.workflows.volumes.lookup import list_volumes
 
 if TYPE_CHECKING:

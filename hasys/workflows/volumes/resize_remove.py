@@ -14,8 +14,8 @@ from hasys.model.drbd_status import PRIMARY, UP_TO_DATE
 from hasys.model.drbd_volume_config import format_size, from_json
 from hasys.model.errors import NotFound, Refused
 from hasys.workflows.node_calls import call_step
+from hasys.workflows.node_selection import eligible_nodes
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.protection.node_selection import eligible_nodes
 from hasys.workflows.volumes.lookup import VolumeInfo, list_volumes, query_states
 from hasys.workflows.wait import wait_until_gone
 

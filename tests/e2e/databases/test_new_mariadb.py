@@ -16,7 +16,7 @@ from hasys.api.schema.validation import check_object
 from hasys.node.new_services.mariadb import init_database
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services import mariadb
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address
 from hasys.workflows.volumes.lookup import VolumeInfo
 from tests.proofs import proves
 

@@ -24,12 +24,12 @@ from hasys.modules.definition import Module, parse_module
 from hasys.node.volumes import data_import
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings.layout import directories, layout_of
 from hasys.workflows.installation import modules
 from hasys.workflows.installation.preflight import may_accept_clients
 from hasys.workflows.installation.upgrade import OBJECTS_KEY
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from hasys.workflows.protection.group_change.editor import GroupEditor
-from hasys.workflows.protection.group_change.layout import directories, layout_of
-from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
 from hasys.workflows.protection.service_manifest import render_manifest
 from hasys.workflows.volumes import module_volume_setup
 from tests import ROOT

@@ -51,7 +51,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/kinds/pooler.py", "reconciler/replicas/postgresql/manager.py",
         "workflows/postgresql/pooler.py",
         # The nodes of a protected web manager redirect to its address.
-        "workflows/protection/manager_protection.py",
+        "workflows/manager_protection.py",
         # A restore adapts the addresses to new servers, and does not delay their start.
         "features/backups/steps/bare_restore/adaptation.py", "features/backups/agent/restores/gate.py",
         # 'hasys config set' replaces an address.
@@ -148,7 +148,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "resources/orphan_cleanup.py",
         # The web manager's group is recognized by its unit.
-        "workflows/protection/manager_protection.py",
+        "workflows/manager_protection.py",
         # A restore prepares the units on new servers.
         "features/backups/steps/bare_restore/provisioning.py",
         # Packages stop and start units.

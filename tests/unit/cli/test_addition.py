@@ -9,7 +9,7 @@ from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.group_settings import layout as layouts
 from tests.support.messages import pattern
 
 

@@ -12,7 +12,7 @@ from hasys.api.schema.manifest import load
 from hasys.cli.commands.new import directory
 from hasys.model.errors import HasysError, Refused
 from hasys.workflows.new_services.directory import render_manifest
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, resolve_addresses
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, resolve_addresses
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.messages import english, has_message, pattern

@@ -15,7 +15,7 @@ from hasys.node.new_services import empty_disk, postgresql
 from hasys.resources.postgresql.settings import matches_password
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services import replicated_postgresql, shared_disk_postgresql
-from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message, pattern

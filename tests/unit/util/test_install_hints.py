@@ -12,8 +12,8 @@ from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
 from hasys.util import install_hints
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import node_selection
 from hasys.workflows.installation.modules import render_requirements
-from hasys.workflows.protection import node_selection
 
 
 @pytest.mark.parametrize(

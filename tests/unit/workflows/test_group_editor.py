@@ -13,10 +13,10 @@ from hasys.cli.commands.protect import removal
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.protection.group_change import checks
-from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.group_change.transition import GroupChange, find_wrongly_in_sync
 from hasys.workflows.protection.protect import load_manifest
 from hasys.workflows.protection.service_manifest import render_manifest, render_parts

@@ -11,7 +11,7 @@ from hasys.api.schema.kinds import ref_of
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile, SingleFile, UnitProfile
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
+from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.protection.protect import load_manifest
 from hasys.workflows.protection.service_manifest import default_group_name, render_manifest
 from hasys.workflows.protection.unprotect import describe_group, find_holder

@@ -34,7 +34,7 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
-from hasys.node.protection.address import complete_address, list_local_addresses
+from hasys.node.address import complete_address, list_local_addresses
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.installation.modules import (
     SITE_ADDRESS_KEY,

@@ -18,7 +18,7 @@ from hasys.cli.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.util.commands import IdleTimeout
-from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 
 APPLY_TIMEOUT_SECONDS = IdleTimeout(600.0)
 """How long to wait for a new database to run. Its server restarts and may have to recover."""

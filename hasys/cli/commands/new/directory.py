@@ -27,8 +27,8 @@ from hasys.workflows.new_services.directory import (
     check_directory_nodes,
     render_manifest,
 )
-from hasys.workflows.protection.node_selection import select_replica_nodes
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress, resolve_addresses
+from hasys.workflows.node_selection import select_replica_nodes
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 
 
 def prepare(

@@ -13,7 +13,7 @@ from hasys.model.coded_messages import msg
 from hasys.node.new_services import mariadb
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.mariadb import check_volume_nodes, render_manifest
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress, resolve_addresses
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 
 
 def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_addresses: Sequence[str] = ()) -> None:

@@ -26,8 +26,8 @@ from hasys.resources.postgresql import local_instance_discovery as clusters
 from hasys.resources.postgresql import unlogged_table_preservation
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
-from hasys.workflows.protection.node_selection import select_replica_nodes
-from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address, resolve_addresses
+from hasys.workflows.node_selection import select_replica_nodes
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address, resolve_addresses
 
 
 def prepare(

@@ -16,7 +16,7 @@ from hasys.node.new_services.postgresql import (
 )
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.shared_disk_postgresql import mount_point_of, render_manifest, select_servers
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
 
 def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, will_apply: bool = False) -> None:

@@ -18,6 +18,7 @@ from hasys.cli.output_translation import echo, translate
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from hasys.workflows.postgresql.lookup import find_database
 from hasys.workflows.postgresql.pooler import (
     InstalledPooler,
@@ -26,7 +27,6 @@ from hasys.workflows.postgresql.pooler import (
     find_pooler,
     no_pooler_message,
 )
-from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
 from hasys.workflows.wait import wait_until_gone
 
 REMOVE_TIMEOUT_SECONDS = 120.0

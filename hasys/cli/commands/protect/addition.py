@@ -25,14 +25,14 @@ from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.node.protection import new_parts, path_changes
 from hasys.node.protection.application_paths import HOMES
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.new_services.directory import allows_split_brain
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.group_change import checks, effects, execution
-from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor, part_skipped_error
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
 from hasys.workflows.protection.jobs import wait_for_runs
 from hasys.workflows.protection.preparation import derive_needs

@@ -16,9 +16,9 @@ from hasys.model.group_change import FileStamp
 from hasys.model.protected_paths import is_within
 from hasys.node.protection import path_changes
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.node_calls import call_step, reachable_servers
 from hasys.workflows.protection.group_change import effects
-from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
 
 

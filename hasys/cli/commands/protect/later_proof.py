@@ -11,8 +11,8 @@ from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
+from hasys.node.programs import show_unit
 from hasys.node.protection.processes import find_listeners, inspect_processes, list_unit_processes
-from hasys.node.protection.programs import show_unit
 from hasys.workflows.protection.proof import list_group_objects
 
 

@@ -23,11 +23,11 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
+from hasys.node.programs import show_unit
 from hasys.node.proof.monitor import build_monitor, choose_request
 from hasys.node.proof.remote_backends import find_remote_backends
 from hasys.node.proof.request_choice import ProofRequest
 from hasys.node.proof.risky_settings import find_risks
-from hasys.node.protection.programs import show_unit
 from hasys.resources.drill_behavior import drill_obstacle
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.protection import proof as workflow

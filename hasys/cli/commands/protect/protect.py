@@ -33,8 +33,9 @@ from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import is_job_name
 from hasys.model.service_protection import ServiceProfile
 from hasys.modules.builtin import builtin_modules
+from hasys.node.address import complete_address, list_local_addresses
+from hasys.node.programs import show_unit
 from hasys.node.protection import inspection
-from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.node.protection.application_paths import HOMES
 from hasys.node.protection.candidates import list_candidates
 from hasys.node.protection.module_choice import (
@@ -44,10 +45,9 @@ from hasys.node.protection.module_choice import (
     find_directories_outside,
     is_web_server,
 )
-from hasys.node.protection.programs import show_unit
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 
 
 class _PathOrJob(click.Path):

@@ -19,12 +19,12 @@ from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import NotFound, Refused
 from hasys.model.scheduled_jobs import source_of
 from hasys.v1 import monitors_pb2 as mpb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout
 from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.protection.group_change import checks, effects, execution
-from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.editor import GroupEditor
-from hasys.workflows.protection.group_change.layout import Layout
 from hasys.workflows.protection.group_change.transition import GroupChange, holder_of
 from hasys.workflows.protection.jobs import remove_jobs
 

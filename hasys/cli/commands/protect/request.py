@@ -10,7 +10,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.commands.protect.proof import ProofOptions
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import ServiceProfile
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from hasys.model.unit_status import UnitStatus
 from hasys.node.compose import layers, lifecycle
 from hasys.node.compose import project as projects
 from hasys.node.compose.containers import list_containers
+from hasys.node.programs import QUERY_TIMEOUT_SECONDS, show_unit, systemctl
 from hasys.node.protection.generated import start_lines
 from hasys.node.protection.generated.offers import find_origin
 from hasys.node.protection.generated.project_unit import read_directory
@@ -27,7 +28,6 @@ from hasys.node.protection.generated.unit_files import (
     read_unit,
     save_origin,
 )
-from hasys.node.protection.programs import QUERY_TIMEOUT_SECONDS, show_unit, systemctl
 from hasys.util import commands, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 from hasys.util.waiting import wait_until

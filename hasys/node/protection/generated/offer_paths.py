@@ -13,13 +13,13 @@ from hasys.directories.storage.bypassing_writer_detection import find_openers, f
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.node.compose.containers import Container
+from hasys.node.programs import show_unit
 from hasys.node.protection import processes
 from hasys.node.protection.generated import program_unit, project_unit, start_lines
 from hasys.node.protection.generated.offers import Offer
 from hasys.node.protection.generated.running_programs import Program
 from hasys.node.protection.packages import PackageDatabase
 from hasys.node.protection.path_selection import PathEvidence, PathSelection, PathSelector, find_paths
-from hasys.node.protection.programs import show_unit
 
 
 def examine(

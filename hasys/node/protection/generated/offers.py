@@ -21,12 +21,12 @@ from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.node.compose.containers import Container, list_containers
+from hasys.node.programs import show_unit
 from hasys.node.protection import processes
 from hasys.node.protection.generated import program_unit, project_unit, restart_loops, running_programs, start_lines
 from hasys.node.protection.generated.running_programs import RC_LOCAL_UNIT, Program
 from hasys.node.protection.generated.start_lines import EXACT, Expansion
 from hasys.node.protection.generated.unit_files import GeneratedUnit, Origin, read_origin
-from hasys.node.protection.programs import show_unit
 from hasys.util import docker, systemd
 from hasys.util.files import read_or_empty
 

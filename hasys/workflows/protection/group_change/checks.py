@@ -18,9 +18,9 @@ from hasys.model.errors import NotFound, Refused
 from hasys.model.group_change import PathCheck
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import group_ref
 from hasys.workflows.node_calls import call_step, reachable_servers
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import group_ref
 from hasys.workflows.protection.group_change.transition import GroupChange, fetch_objects
 from hasys.workflows.protection.protect import read_claims
 from hasys.workflows.tracking import find_interrupted

@@ -17,10 +17,10 @@ from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.installation.upgrade import CHANGED_KEY
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.jobs import build_resource
 from hasys.workflows.protection.service_manifest import MAX_GROUP_STOP_SECONDS, MAX_NAME_LENGTH, default_group_name
 

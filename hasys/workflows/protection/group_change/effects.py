@@ -8,8 +8,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.model.coded_messages import msg
 from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout
 from hasys.workflows.protection.group_change.transition import GroupChange, find_groups_elsewhere
 
 

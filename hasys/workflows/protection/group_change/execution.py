@@ -13,10 +13,10 @@ from hasys.model.errors import HasysError, Refused
 from hasys.util import dataclass_json
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import group_ref
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import group_ref
 from hasys.workflows.protection.group_change.transition import (
     GroupChange,
     Transition,

@@ -23,13 +23,13 @@ from hasys.model.group_change import PathCheck, Release
 from hasys.model.service_protection import Handback, Takeover
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.manifests.apply import apply_manifests, delete_objects
 from hasys.workflows.node_calls import call_step, reachable_servers
 from hasys.workflows.operations import OperationFailed, run_operation_or_raise, wait_for_stop
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.group_change.job_transfer import JobTransfer
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
 from hasys.workflows.protection.unprotect import find_holder, read_boot_units
 from hasys.workflows.wait import wait_until_gone, wait_until_running
 

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Listener, Prerequisites, ServiceProfile
-from hasys.node.protection.address import complete_address
+from hasys.node.address import complete_address
 from hasys.node.protection.inspection import parse_timeout
 from hasys.node.protection.module_choice import ModuleChoice, choose_module, find_data_outside, find_directories_outside
 from hasys.node.protection.obstacles import check_host_name, check_listeners

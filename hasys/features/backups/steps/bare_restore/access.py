@@ -11,9 +11,9 @@ from hasys.features.backups.workflow.data.access import copy_secrets, list_progr
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util.backup_secrets import DATABASE_PASSPHRASE, database_config, read_set
+from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.node_calls import CallError, call_step
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.group_change import layout as layouts
 
 
 async def share_repository(cluster: Client, plan: Plan, warn: ProgressCallback) -> None:

@@ -13,12 +13,12 @@ from hasys.api.schema.kinds import Ref, resource_kind, unwrap_resource
 from hasys.api.schema.monitor_validation import covers_node
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.protection.address import complete_address
+from hasys.node.address import complete_address
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.monitors_pb2 import MonitorSpec
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout
 from hasys.workflows.membership.group_nodes import Interfaces
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout
 
 
 @dataclass(slots=True)

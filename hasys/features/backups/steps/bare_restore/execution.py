@@ -23,15 +23,15 @@ from hasys.node.preparation.entries import CONFIG_TREES
 from hasys.node.preparation.steps import list_objects
 from hasys.util import commands
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.membership.group_nodes import GroupObjects
 from hasys.workflows.membership.node_preparation import plan_preparation
+from hasys.workflows.node_selection import check_server_requirements
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
-from hasys.workflows.protection.node_selection import check_server_requirements
 from hasys.workflows.tracking import track_command
 from hasys.workflows.wait import wait_until_running
 

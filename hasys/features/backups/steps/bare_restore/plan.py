@@ -31,12 +31,12 @@ from hasys.model.preparation import StandbyPlan
 from hasys.model.protected_paths import is_within
 from hasys.node.preparation.steps import list_objects
 from hasys.util.files import nearest_existing
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.membership.group_nodes import query_interfaces
 from hasys.workflows.node_calls import reachable_servers
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
-from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
+from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.preparation import describe_plan
 from hasys.workflows.protection.protect import check_manifests, select_nodes
 

@@ -14,7 +14,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_restore import describe_time
 from hasys.model.errors import NotFound, Refused
 from hasys.model.snapshots import Snapshot, select_snapshot
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
+from hasys.workflows.group_settings.layout import Layout, group_ref
 
 MAX_KIT_SEARCH = 100
 """The number of snapshots in which a whole kit is looked for."""

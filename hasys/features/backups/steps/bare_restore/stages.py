@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable
 
 from hasys.features.backups.steps.kit.relations import select_group
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import DATA_KINDS, Layout, group_ref
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import DATA_KINDS, Layout, group_ref
 
 STAGE_LABEL = "restore-stage"
 """The label of a group whose return is unfinished."""

@@ -40,7 +40,7 @@ from hasys.store.backup_restore import Backup, encode_backup
 from hasys.util import dataclass_json, grpc_event_loop, systemd
 from hasys.util.files import ensure_private_directory, read_or_empty, replace_file, sync_directory
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.protection.preparation import list_replicated_paths
 
 NICE = 10

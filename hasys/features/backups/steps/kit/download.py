@@ -22,7 +22,7 @@ from hasys.model.snapshots import METADATA_PATH
 from hasys.node.preparation.blueprint import Blueprint
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, exclusive_lock
-from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.group_settings import layout as layouts
 
 KIT_PATH = f"{METADATA_PATH}/{KIT_NAME}"
 """The kit's directory in a snapshot."""

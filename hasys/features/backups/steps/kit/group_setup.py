@@ -30,8 +30,8 @@ from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.util import commands
 from hasys.util.files import read_or_empty, replace_file
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout
 from hasys.workflows.protection.preparation import list_replicated_paths
 from hasys.workflows.protection.unprotect import read_boot_units
 

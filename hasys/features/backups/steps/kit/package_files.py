@@ -11,7 +11,7 @@ from hasys.comparison.packages import hash_file
 from hasys.node.preparation import inventory
 from hasys.node.preparation.blueprint import Package
 from hasys.node.preparation.entries import CONFIG_TREES, Files
-from hasys.node.protection.programs import query
+from hasys.node.programs import query
 from hasys.util.files import read_or_empty
 
 CLOCK_MARGIN_SECONDS = 5.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hasys.api.schema.kinds import group_of, resource_kind, unwrap_resource
 from hasys.api.schema.linked_units import get_linked_units
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout as layouts
-from hasys.workflows.protection.group_change.layout import Layout, group_ref
+from hasys.workflows.group_settings import layout as layouts
+from hasys.workflows.group_settings.layout import Layout, group_ref
 
 
 def select_group(layout: Layout, group: str) -> Layout:

@@ -31,8 +31,8 @@ from hasys.resources.scheduled_jobs.definitions import Definition, export_defini
 from hasys.util import commands, systemd
 from hasys.util.files import read_or_empty
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.progress import ignore_progress
-from hasys.workflows.protection.group_change import layout as layouts
 from hasys.workflows.protection.preparation import list_replicated_paths
 
 

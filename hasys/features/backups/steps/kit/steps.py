@@ -21,7 +21,7 @@ from hasys.node.preparation.channel import connect, open_channel
 from hasys.util import dataclass_json, grpc_event_loop
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.group_change import layout as layouts
+from hasys.workflows.group_settings import layout as layouts
 
 
 def repair(

@@ -10,7 +10,7 @@ from hasys.features.backups.steps.bare_restore import stages
 from hasys.features.backups.steps.bare_restore.adaptation import adapt, list_addresses
 from hasys.features.backups.steps.kit.relations import list_kit_groups, list_needed
 from hasys.model.errors import Refused
-from hasys.workflows.protection.group_change.layout import Layout, layout_of
+from hasys.workflows.group_settings.layout import Layout, layout_of
 from tests.support.messages import has_message, pattern
 
 NODES = [{"name": "n1"}, {"name": "n2"}, {"name": "dr1"}]

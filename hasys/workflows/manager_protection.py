@@ -16,7 +16,7 @@ from hasys.workflows.node_calls import (
     call_step,
     reachable_servers,
 )
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

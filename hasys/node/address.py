@@ -9,8 +9,8 @@ from ipaddress import ip_address, ip_interface
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.protection.programs import query
-from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress, parse_virtual_address
+from hasys.node.programs import query
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, parse_virtual_address
 
 
 def list_local_addresses() -> list[str]:
