@@ -22,7 +22,7 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.commands import manager_install_and_link
 from hasys.cli.commands.manager_enrollment import enroll_in_directory
-from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.confirmation import confirm
 from hasys.cli.manager_local_enrollment import LocalEnrollment, find_enrollments
 from hasys.cli.manager_rights import ManagerRights
 from hasys.cli.output.printing import print_message

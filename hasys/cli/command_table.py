@@ -174,6 +174,12 @@ DATA_COMMANDS = {
     ),
 }
 
+PROTECT_FORMS = {
+    "--module": ("hasys.cli.commands.module.commands", "install"),
+    "--from": ("hasys.features.migration.commands.adopt", "adopt"),
+}
+"""The flags of ``hasys protect`` that select another command."""
+
 COMMANDS = {
     "demo": _command(
         "version_completion_demo:demo",
@@ -185,12 +191,12 @@ COMMANDS = {
         "join:join", _START, msg("help_summary.join", "Join this machine to a cluster with a join token.")
     ),
     "protect": _command(
-        "protect.protect:protect",
+        "hasys.cli.commands.protect.protect:protect",
         _START,
         msg("help_summary.protect", "Make a running application highly available, as a group."),
     ),
     "unprotect": _command(
-        "protect.unprotect:unprotect",
+        "hasys.cli.commands.protect.unprotect:unprotect",
         _START,
         msg("help_summary.unprotect", "Delete a group and return its service to systemd."),
     ),

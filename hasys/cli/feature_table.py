@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from hasys.util.features import Hook
 
 if TYPE_CHECKING:
+    from hasys.api.client import Client
+    from hasys.cli.commands.module.proposal_report import ProposalReport
     from hasys.cli.output.printing import TimeFormatter
     from hasys.config import NodeConfig
     from hasys.node.doctor.host_checks import Finding
@@ -26,7 +28,19 @@ NODE_CHECKS: Sequence[Hook[Callable[[NodeConfig], Iterable[Finding]]]] = (
     Hook("hasys.features.backups.checks:check_backups"),
 )
 """The checks of ``hasys doctor`` on a node that runs groups."""
+FILE_CHECKS: Sequence[Hook[Callable[[NodeConfig], Iterable[Finding]]]] = (
+    Hook("hasys.node.doctor.application_settings:check_application_settings"),
+)
+"""The checks that read the files of groups, and that are therefore skipped while a group is frozen."""
 NEW_GROUP_OFFERS: Sequence[Hook[Callable[[str, Sequence[pb.Object], bool], None]]] = (
     Hook("hasys.features.backups.commands.backup_offer:offer_backups"),
 )
 """What ``hasys protect`` offers for the group that it has created. The flag says whether it may ask questions."""
+FIX_DIFFERENCES: Hook[Callable[[str, ProposalReport, bool, bool], None]] = Hook(
+    "hasys.cli.commands.diff_fix:fix_differences"
+)
+"""``hasys doctor diff GROUP --fix``. The flags are ``--yes`` and ``--dry-run``."""
+REPEAT_JOB: Hook[Callable[[Client, str, str, bool], Coroutine[object, object, str]]] = Hook(
+    "hasys.workflows.protection.jobs:repeat_job"
+)
+"""``hasys retry GROUP JOB``. The flag is ``--dry-run``."""

@@ -6,6 +6,7 @@ Only these tables name the code of a feature:
 - :mod:`hasys.cli.feature_table` has the status lines, the checks, and the parts of other commands.
 - :mod:`hasys.node.step_runner` has the handlers of the node steps.
 - :mod:`hasys.reconciler.kind_loader` has the services of the agent.
+- :mod:`hasys.workflows.feature_table` has the parts of other workflows.
 """
 
 from __future__ import annotations

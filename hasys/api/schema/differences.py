@@ -6,11 +6,15 @@ import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
+from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import COVERAGE_PREFIXES, VALIDITY, NodeFact, assess
 from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.v1 import api_pb2 as api
 
 BREAKING, NOTABLE = "Breaking", "Notable"
 MAX_SUMMARY_CHARS = 240
@@ -136,3 +140,9 @@ def _summarize_node(differences: Sequence[NodeDifference]) -> str:
     if len(differences) == 1:
         return summary
     return msg("difference.summary_more", "{summary} and in {count} more", summary=summary, count=len(differences) - 1)
+
+
+def needs_equal_nodes(item: api.DifferenceView) -> bool:
+    """Return whether a difference counts, and is resolved on a node rather than by a change of the group."""
+    is_of_group = item.key.startswith((*COVERAGE_PREFIXES, "unprotected-job:"))
+    return item.severity == BREAKING and not item.accepted and not is_of_group

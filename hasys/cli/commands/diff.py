@@ -8,14 +8,14 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.api.schema.differences import BREAKING
+from hasys.api.schema.differences import BREAKING, needs_equal_nodes
 from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.commands.diff_fix import fix_differences
 from hasys.cli.commands.module.proposal_report import expect_option, report_proposal
+from hasys.cli.feature_table import FIX_DIFFERENCES
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import translate
@@ -23,7 +23,6 @@ from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
-from hasys.workflows.protection.repair import needs_equal_nodes
 
 
 @click.command()
@@ -73,7 +72,7 @@ def diff(
         raise click.UsageError(msg("cli_diff.fix_required", "--dry-run, --yes and --expect apply only to --fix"))
     if fix:
         with report_proposal("json" if as_json else output, expect, dry_run=dry_run) as report:
-            fix_differences(group, report, yes=yes, dry_run=dry_run)
+            FIX_DIFFERENCES.require()(group, report, yes, dry_run)
     if dry_run:
         return
 

@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-import sys
 from functools import partial
-
-import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.confirmation import confirm_plan
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
-from hasys.cli.output_translation import translate
 from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.node_calls import reachable_servers
-from hasys.workflows.protection.preparation import can_prepare, describe_plan
+from hasys.workflows.protection.preparation import describe_plan
 from hasys.workflows.protection.repair import Repair, execute_repair, plan_repair, wait_for_comparison
 
 
 @multi_step(on_hangup="interrupt")
-def fix_differences(group: str, report: ProposalReport, *, yes: bool, dry_run: bool) -> None:
+def fix_differences(group: str, report: ProposalReport, yes: bool, dry_run: bool) -> None:
     """Show the plan for each Standby, and carry it out after a confirmation."""
     repairs = run_with_client(lambda cluster: _plan(cluster, group, report))
     for repair in repairs:
@@ -55,12 +53,6 @@ def _propose(group: str, repairs: list[Repair], report: ProposalReport) -> None:
     ]
     report.propose(group, ())
     report.seal(f"{item.needs.source} {item.plan.node} {item.plan.fingerprint} {item.copies_jobs}" for item in repairs)
-
-
-def confirm_plan(*, yes: bool) -> bool:
-    """Return whether the plan that was just printed may be carried out."""
-    question = translate(msg("cli_module.confirm_apply", "Apply this?"))
-    return yes or (sys.stdin.isatty() and click.confirm(question, default=True))
 
 
 async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> list[Repair]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from rich.text import Text
 
-from hasys.cli.feature_table import NODE_CHECKS
+from hasys.cli.feature_table import FILE_CHECKS, NODE_CHECKS
 from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
@@ -22,7 +22,6 @@ from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.apparmor import check_apparmor
-from hasys.node.doctor.application_settings import check_application_settings
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.audit_log import check_audit_log
@@ -239,7 +238,8 @@ def _run_file_checks(config: NodeConfig) -> Iterable[Finding]:
         return
     yield from check_selinux(config)
     yield from check_apparmor(config)
-    yield from check_application_settings(config)
+    for check in find_all(FILE_CHECKS):
+        yield from check(config)
     yield from check_batch_space(config)
     yield from check_orderly_stop(config, state)
 

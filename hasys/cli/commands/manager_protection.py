@@ -16,6 +16,7 @@ from hasys.cli.commands.protect import proposal
 from hasys.cli.commands.protect.flow import report_redundancy
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.commands.protect.unprotect import unprotect as unprotect_command
+from hasys.cli.confirmation import confirm
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
@@ -88,7 +89,7 @@ def protect(
     if dry_run:
         return
     if not yes:
-        proposal.confirm(default=True)
+        confirm(default=True)
     _apply(plan, check.protection, timeout)
     run_with_client(lambda cluster: steps.run_on_nodes(cluster, selected, service_steps.manager_start()))
     report_redundancy(group)

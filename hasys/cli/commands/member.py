@@ -19,7 +19,7 @@ from hasys.api.schema.quorum_mode_restrictions import check_replica_commands
 from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
-from hasys.cli.commands.diff_fix import confirm_plan
+from hasys.cli.confirmation import confirm_plan
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE

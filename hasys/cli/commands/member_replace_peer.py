@@ -10,7 +10,7 @@ from functools import partial
 import click
 
 from hasys.cli import cluster_connection
-from hasys.cli.commands.diff_fix import confirm_plan
+from hasys.cli.confirmation import confirm_plan
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.config.editable_keys import advise_same_settings

@@ -488,10 +488,10 @@ def retry(group: str, step: str, reason: str, timeout: float) -> None:
     If STEP is a scheduled job, such as backup.timer, the job runs once on the Active (administrators only).
     """
     if is_job_name(step):
-        from hasys.workflows.protection.jobs import repeat_job
+        from hasys.cli.feature_table import REPEAT_JOB
 
-        dry_run = is_dry_run()
-        print_message(run_with_client(lambda cluster: repeat_job(cluster, group, step, dry_run=dry_run)))
+        repeat_job, dry_run = REPEAT_JOB.require(), is_dry_run()
+        print_message(run_with_client(lambda cluster: repeat_job(cluster, group, step, dry_run)))
         return
     execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
 

@@ -191,3 +191,9 @@ def _listen_advice(listener: Listener, values: Mapping[str, str], files: Iterabl
     if path:
         return msg("module_install.listen_setting_in_file", "set '{setting}' in {path}", setting=setting, path=path)
     return msg("module_install.listen_setting", "set '{setting}' in its configuration, restart it", setting=setting)
+
+
+async def can_prepare(cluster: Client) -> bool:
+    """Return whether every member knows the steps of a preparation."""
+    clusters = (await cluster.list("Cluster")).objects
+    return all(obj.cluster.status.level >= cluster_level.APPLICATIONS for obj in clusters)

@@ -8,27 +8,23 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import resource_kind
+from hasys.api.schema.kinds.scheduled_jobs import is_job_resource
 from hasys.model.coded_messages import msg, transform_keeping_codes
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.modules import templates
 from hasys.modules.definition import is_condition_met
 from hasys.util.install_hints import placeholder
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import feature_table
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
 from hasys.workflows.installation.preflight import supports_new_features
-from hasys.workflows.manager_protection import find_manager_group
 from hasys.workflows.membership.group_nodes import GroupObjects
-from hasys.workflows.node_calls import CallError, reachable_servers
 from hasys.workflows.node_selection import check_server_requirements
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.jobs import copy_jobs, is_job_resource
-from hasys.workflows.protection.preparation import can_prepare, describe_plan
-from hasys.workflows.protection.protect import take_over_on
-from hasys.workflows.protection.repair import execute_repair, plan_repair
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -124,33 +120,14 @@ async def install_software(
     on_warning: ProgressCallback,
 ) -> None:
     """Show what the node lacks, and provide it if ``confirm`` agrees. Otherwise the later checks decide."""
-    if not await can_prepare(client) or group == await find_manager_group(client):
-        return
-    comparison = await client.differences(group)
-    if comparison.active == node or comparison.active not in await reachable_servers(client):
-        return
-    try:
-        repair = await plan_repair(client, comparison, node)
-    except CallError as error:  # The administrator may have installed everything.
-        on_warning(msg("cli_member.warning", "warning: {message}", message=error))
-        return
-    plan = repair.plan
-    for line in describe_plan(plan, comparison.active) if plan.has_work else ():
-        on_progress(line)
-    for line in (*plan.findings.obstacles, *plan.findings.warnings):
-        on_warning(msg("cli_member.warning", "warning: {message}", message=line))
-    if plan.has_work and confirm():
-        await execute_repair(client, replace(repair, copies_jobs=False), on_progress)
-    elif plan.has_work:
-        on_warning(msg("node_preparation.not_confirmed", "warning: these changes were not made; --yes confirms them"))
+    if install := feature_table.INSTALL_SOFTWARE.find():
+        await install(client, node, group, confirm, on_progress, on_warning)
 
 
 async def install_jobs(client: Client, node: str, group: str) -> None:
     """Copy the group's scheduled jobs to the node, behind their gate."""
-    if await can_prepare(client) and (source := (await client.differences(group)).active) in await reachable_servers(
-        client
-    ):
-        await copy_jobs(client, group, source, [node])
+    if install := feature_table.INSTALL_JOBS.find():
+        await install(client, node, group)
 
 
 async def check_software(client: Client, node: str, plan: NodePreparation) -> None:
@@ -161,7 +138,7 @@ async def check_software(client: Client, node: str, plan: NodePreparation) -> No
 async def run_steps(client: Client, node: str, plan: NodePreparation) -> None:
     """Stop and disable the group's services on the node. Raises ``Refused`` if a command fails."""
     # Below this level, a node may be too old to run the steps of 'hasys protect'.
-    if plan.has_own_units and await supports_new_features(client):
+    if plan.has_own_units and await supports_new_features(client) and (take_over_on := feature_table.TAKE_OVER.find()):
         await take_over_on(client, node, plan.group)
     else:
         await check_server_requirements(client, [node], plan.steps, PREPARE_TIMEOUT_SECONDS)

@@ -11,11 +11,11 @@ from hasys.api.schema.unfinished_commands import REPLACEMENT, replacement_remedy
 from hasys.model.coded_messages import msg
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_node, load_group
 from hasys.workflows.membership.members import DRAIN_TIMEOUT_SECONDS
 from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.preparation import can_prepare
 from hasys.workflows.tracking import find_interrupted, track_command
 
 if TYPE_CHECKING:

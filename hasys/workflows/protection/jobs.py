@@ -11,7 +11,7 @@ import yaml
 from google.protobuf.json_format import MessageToDict
 
 from hasys.api.schema.differences import evaluate
-from hasys.api.schema.kinds import Resource, unwrap_resource
+from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.kinds.scheduled_jobs import KIND, list_sources
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.node_steps import schedule_steps
@@ -188,7 +188,7 @@ async def remove_jobs(cluster: Client, group: str, holder: str, jobs: Sequence[s
         await call_step(cluster, node, schedule_steps.release(group, list(jobs), holder))
 
 
-async def repeat_job(cluster: Client, group: str, job: str, *, dry_run: bool) -> str:
+async def repeat_job(cluster: Client, group: str, job: str, dry_run: bool) -> str:
     """Start one run of a job on the Active, and return a message that says where."""
     node = (await cluster.get("Group", group)).group.status.assignment.node
     if not node:
@@ -217,10 +217,6 @@ async def has_job_differences(cluster: Client, group: str) -> bool:
 
 def _update(field: MutableSequence[str], added: Iterable[str], removed: Collection[str] = ()) -> None:
     field[:] = [name for name in dict.fromkeys((*field, *added)) if name not in removed]
-
-
-def is_job_resource(resource: Resource) -> bool:
-    return isinstance(resource, pb.ScheduledJobs)
 
 
 def _find_resource(objects: Sequence[pb.Object]) -> pb.Object | None:

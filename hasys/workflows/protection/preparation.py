@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import resource_kind, unwrap_resource
 from hasys.api.schema.node_steps import preparation_steps as steps
 from hasys.api.schema.node_steps.job_steps import new_job_id
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.preparation import Needs, StandbyPlan
@@ -28,12 +27,6 @@ if TYPE_CHECKING:
 
 _POLL_SECONDS = 1.0
 _WITHDRAW_TIMEOUT_SECONDS = 30.0
-
-
-async def can_prepare(cluster: Client) -> bool:
-    """Return whether every member knows the steps of a preparation."""
-    clusters = (await cluster.list("Cluster")).objects
-    return all(obj.cluster.status.level >= cluster_level.APPLICATIONS for obj in clusters)
 
 
 def list_replicated_paths(objects: Iterable[pb.Object]) -> tuple[str, ...]:

@@ -6,9 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.differences import BREAKING
+from hasys.api.schema.differences import BREAKING, needs_equal_nodes
 from hasys.model.coded_messages import msg
-from hasys.model.difference_rules import COVERAGE_PREFIXES
 from hasys.model.errors import Refused
 from hasys.model.preparation import Needs, StandbyPlan
 from hasys.util.waiting import Attempts
@@ -33,12 +32,6 @@ class Repair:
     needs: Needs
     plan: StandbyPlan
     copies_jobs: bool
-
-
-def needs_equal_nodes(item: api.DifferenceView) -> bool:
-    """Return whether a difference counts, and is resolved on a node rather than by a change of the group."""
-    is_of_group = item.key.startswith((*COVERAGE_PREFIXES, "unprotected-job:"))
-    return item.severity == BREAKING and not item.accepted and not is_of_group
 
 
 def add_differences(needs: Needs, differences: Sequence[api.DifferenceView]) -> Needs:

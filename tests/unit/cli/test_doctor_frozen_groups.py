@@ -14,7 +14,7 @@ from hasys.guard.state_file import PersistentState, StateFile, StoredPlan
 from hasys.node.doctor import host_checks
 from tests.support.messages import has_message
 
-READERS = ("check_selinux", "check_apparmor", "check_application_settings", "check_batch_space")
+READERS = ("check_selinux", "check_apparmor", "check_batch_space")
 
 
 @pytest.mark.parametrize("is_frozen", [False, True])
@@ -23,13 +23,17 @@ def test_checks_of_files_are_skipped(monkeypatch: pytest.MonkeyPatch, tmp_path: 
         monkeypatch.setattr(doctor, name, MagicMock())
     for name in ("host_checks", "replication_ports"):
         monkeypatch.setattr(doctor, name, MagicMock())
+    check_settings, check_backups = MagicMock(), MagicMock()
+    monkeypatch.setattr("hasys.node.doctor.application_settings.check_application_settings", check_settings)
+    monkeypatch.setattr("hasys.features.backups.checks.check_backups", check_backups)
     plans = {"db": StoredPlan(Plan("db", 1, 1, ()), permitted=True)}
     StateFile(tmp_path).save(PersistentState(plans, frozen=frozenset(["db"] if is_frozen else [])))
     config = MagicMock(run_dir=tmp_path, etcd=None, replaced_marker=tmp_path / "replaced")
     details = [f.detail for f in doctor._run_node_checks(config) if isinstance(f, host_checks.Finding)]
-    assert {getattr(doctor, name).called for name in READERS} == {not is_frozen}
+    assert {check_settings.called, *(getattr(doctor, name).called for name in READERS)} == {not is_frozen}
     assert any(has_message(detail, "cli_doctor.groups_frozen", names="db") for detail in details) == is_frozen
     assert doctor.check_connectivity.called
+    assert check_backups.called
 
 
 def test_search_for_watchdog_holders_examines_only_devices(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -78,3 +78,7 @@ KIND = ResourceKind[pb.ScheduledJobs](
     columns=(Column("JOBS", lambda jobs: ",".join(list_sources(jobs))),),
     needs_software=True,
 )
+
+
+def is_job_resource(resource: object) -> bool:
+    return isinstance(resource, pb.ScheduledJobs)

@@ -13,8 +13,9 @@ from hasys.api.schema.render import to_yaml
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.protect import data_origin, flow, jobs, proposal, selection
+from hasys.cli.commands.protect import data_origin, flow, jobs, selection
 from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
+from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import concat, msg
 from hasys.model.compose import LAYER_PATH
@@ -213,7 +214,7 @@ def _check_findings(request: Addition, change: GroupChange, profile: ServiceProf
 
 def _is_confirmed(request: Addition) -> bool:
     if not (request.dry_run or request.yes):
-        proposal.confirm(default=True)
+        confirm(default=True)
     return not request.dry_run
 
 

@@ -14,6 +14,7 @@ from hasys.cli.commands.protect.proof import NONE, ProofPlan, plan_proof, run_pr
 from hasys.cli.commands.protect.request import Request
 from hasys.cli.commands.protect.rollback import apply_or_roll_back
 from hasys.cli.commands.protect.standbys import Standbys, plan_standbys
+from hasys.cli.confirmation import confirm
 from hasys.cli.feature_table import NEW_GROUP_OFFERS
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo, warn
@@ -210,7 +211,7 @@ def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
         )
     )
     if not (request.dry_run or request.yes):
-        proposal.confirm(default=True)
+        confirm(default=True)
     if request.out is not None:
         create_and_sync_file(request.out, extend_manifest(manifest, request.group, request.jobs))
     return not request.dry_run

@@ -5,8 +5,9 @@ from __future__ import annotations
 from hasys.api.schema.proofs import proof_monitors
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.protect import flow, proof, proposal
+from hasys.cli.commands.protect import flow, proof
 from hasys.cli.commands.protect.addition import Addition, change_group
+from hasys.cli.confirmation import confirm
 from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -28,7 +29,7 @@ def change_and_prove(request: Addition, options: proof.ProofOptions) -> None:
     if plan is None or request.dry_run:
         return
     if not (has_parts or request.yes):
-        proposal.confirm(default=True)
+        confirm(default=True)
     error = proof.run_proof(plan, request.timeout)
     flow.report_redundancy(request.group)
     if error:

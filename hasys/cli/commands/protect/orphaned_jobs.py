@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.node_steps import schedule_steps
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused

@@ -12,7 +12,6 @@ from rich.cells import cell_len
 from hasys.cli.output.printing import print_json, print_message, print_table
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
 from hasys.node.protection.candidates import Candidate
 from hasys.node.protection.discovery import ApplicationSummary
@@ -21,13 +20,6 @@ from hasys.v1 import objects_pb2 as pb
 
 def can_prompt() -> bool:
     return sys.stdin.isatty()
-
-
-def confirm(*, default: bool) -> None:
-    """Ask whether to continue. Raises :class:`Refused` if there is no terminal."""
-    if not can_prompt():
-        raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
-    click.confirm(translate(msg("cli_module.confirm_apply", "Apply this?")), default=default, abort=True)
 
 
 def print_candidates(candidates: Sequence[Candidate], applications: Sequence[ApplicationSummary], output: str) -> None:

@@ -13,6 +13,7 @@ import click
 
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.command_table import PROTECT_FORMS
 from hasys.cli.commands.module import parameters
 from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
 from hasys.cli.commands.new.display_name_option import display_name_option
@@ -90,13 +91,7 @@ def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tu
     return tuple(map(resolve, words))
 
 
-@click.command(
-    cls=CommandWithForms,
-    forms={
-        "--module": ("hasys.cli.commands.module.commands", "install"),
-        "--from": ("hasys.features.migration.commands.adopt", "adopt"),
-    },
-)
+@click.command(cls=CommandWithForms, forms=PROTECT_FORMS)
 @click.argument("unit", nargs=-1)
 @click.option(
     "--list", "list_only", is_flag=True, help="Only list this server's unprotected services and applications."

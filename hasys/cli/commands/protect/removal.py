@@ -11,8 +11,8 @@ from hasys.api.schema.local_paths import add_local_paths
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.node_steps import group_change_steps, service_steps
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.commands.protect import proposal
 from hasys.cli.commands.protect.jobs import split_jobs
+from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import concat, msg, program_output
@@ -61,7 +61,7 @@ def remove_parts(
     if dry_run:
         return
     if not yes:
-        proposal.confirm(default=False)
+        confirm(default=False)
     run_with_client(lambda cluster: execution.execute_change(cluster, change, timeout, print_message))
     if jobs:
         run_with_client(lambda cluster: remove_jobs(cluster, group, change.holder, jobs, timeout))

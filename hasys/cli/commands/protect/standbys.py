@@ -16,6 +16,7 @@ from hasys.model.errors import NotFound, Refused
 from hasys.model.preparation import Needs, StandbyPlan
 from hasys.model.service_protection import Findings, Prerequisites
 from hasys.node.protection.generated.unit_files import GeneratedUnit
+from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.protection import preparation
 from hasys.workflows.protection.protect import check_other_nodes
 from hasys.workflows.protection.repair import add_differences
@@ -47,7 +48,7 @@ def plan_standbys(needs: Needs, needed: Prerequisites, nodes: Sequence[str], rep
     generated = new_units.derive(needs)
     new_units.print_plan(generated, report)
     needs = new_units.complete(needs, generated)
-    if not run_with_client(preparation.can_prepare):
+    if not run_with_client(can_prepare):
         if generated:
             feature = msg("feature.generated_unit", "protecting a Compose project or a program without a unit")
             raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))

@@ -10,8 +10,8 @@ import click
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.protect.orphaned_jobs import release_orphaned_jobs
-from hasys.cli.commands.protect.proposal import confirm
 from hasys.cli.commands.protect.removal import remove_parts
+from hasys.cli.confirmation import confirm
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import print_message

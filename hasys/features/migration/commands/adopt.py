@@ -13,7 +13,7 @@ from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
-from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
 from hasys.cli.renamed_options import renamed_option
 from hasys.features.migration import workflow
