@@ -45,17 +45,20 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Simulat
     monkeypatch.setattr("os.geteuid", lambda: 0)
     monkeypatch.setattr(Process, "try_monitor", AsyncMock(return_value=api.TryMonitorResponse()))
     for name, replacement in {
-        "module.parameters.detect_value": lambda *_: "",
-        "module.commands.list_local_addresses": list,
-        "protect.protect._inspect": lambda names, *_, **__: (profile(names, ("/var/lib/mysql",)), ["n1", "n2"]),
-        "protect.protect.list_local_addresses": list,
-        "protect.addition.local_node_name": lambda: "n1",
-        "protect.addition.new_parts.inspect": lambda names, *_: profile(names),
-        "protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
-        "protect.addition.new_parts.find_uses": lambda units: {},
-        "protect.flow.plan_proof": lambda *_: None,
+        "hasys.cli.commands.module.parameters.detect_value": lambda *_: "",
+        "hasys.cli.commands.module.commands.list_local_addresses": list,
+        "hasys.cli.commands.protect.protect._inspect": lambda names, *_, **__: (
+            profile(names, ("/var/lib/mysql",)),
+            ["n1", "n2"],
+        ),
+        "hasys.cli.commands.protect.protect.list_local_addresses": list,
+        "hasys.cli.commands.protect.addition.local_node_name": lambda: "n1",
+        "hasys.cli.commands.protect.addition.new_parts.inspect": lambda names, *_: profile(names),
+        "hasys.cli.commands.protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
+        "hasys.cli.commands.protect.addition.new_parts.find_uses": lambda units: {},
+        "hasys.cli.commands.protect.flow.plan_proof": lambda *_: None,
     }.items():
-        monkeypatch.setattr(f"hasys.cli.commands.{name}", replacement)
+        monkeypatch.setattr(name, replacement)
     members = tuple(replace(member, addresses=("198.51.100.5",)) if member.site else member for member in MEMBERS)
     monkeypatch.setattr("tests.support.cli.simulated_cluster.MEMBERS", members)
     monkeypatch.setattr("tests.support.cli.simulated_cluster._Engine.stores", members)

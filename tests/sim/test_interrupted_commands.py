@@ -214,31 +214,36 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path)
     monkeypatch.setattr("os.geteuid", lambda: 0)
     replacements: dict[str, Callable[..., object]] = {
-        "module.parameters.detect_value": lambda *_: "",
-        "protect.protect._inspect": lambda names, *_, **__: (application(names), ["n1", "n2"]),
-        "protect.protect.list_local_addresses": list,
-        "protect.addition.local_node_name": lambda: "n1",
-        "protect.addition.new_parts.inspect": inspect_parts,
-        "protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
-        "protect.addition.new_parts.find_uses": lambda units: {},
-        "protect.flow.plan_proof": lambda *_: None,
-        "manager_protection.list_local_addresses": list,
-        "manager_protection.local_node_name": lambda: "n1",
-        "manager_protection.load_protection": lambda: None,
-        "manager_protection.inspect_manager": lambda wanted, node: (ManagerCheck(wanted, node), profile(MANAGER_UNIT)),
-        "rolling.rolling_resume_unit.remove": lambda: None,
-        "member._prepare_local_server": lambda **_: None,
-        "leave.load_local_config": lambda path: None,
-        "leave.check_quarantine_empty": lambda config: None,
-        "leave.leave_cluster": lambda _, echo: cluster_connection.run_with_client(
+        "hasys.cli.commands.module.parameters.detect_value": lambda *_: "",
+        "hasys.cli.commands.protect.protect._inspect": lambda names, *_, **__: (application(names), ["n1", "n2"]),
+        "hasys.cli.commands.protect.protect.list_local_addresses": list,
+        "hasys.cli.commands.protect.addition.local_node_name": lambda: "n1",
+        "hasys.cli.commands.protect.addition.new_parts.inspect": inspect_parts,
+        "hasys.cli.commands.protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
+        "hasys.cli.commands.protect.addition.new_parts.find_uses": lambda units: {},
+        "hasys.cli.commands.protect.flow.plan_proof": lambda *_: None,
+        "hasys.cli.commands.manager_protection.list_local_addresses": list,
+        "hasys.cli.commands.manager_protection.local_node_name": lambda: "n1",
+        "hasys.cli.commands.manager_protection.load_protection": lambda: None,
+        "hasys.cli.commands.manager_protection.inspect_manager": lambda wanted, node: (
+            ManagerCheck(wanted, node),
+            profile(MANAGER_UNIT),
+        ),
+        "hasys.cli.commands.rolling.rolling_resume_unit.remove": lambda: None,
+        "hasys.cli.commands.member._prepare_local_server": lambda **_: None,
+        "hasys.cli.commands.leave.load_local_config": lambda path: None,
+        "hasys.cli.commands.leave.check_quarantine_empty": lambda config: None,
+        "hasys.cli.commands.leave.leave_cluster": lambda _, echo: cluster_connection.run_with_client(
             lambda client: evacuate_and_remove(client, "n1", echo)
         ),
-        "site.find_yielding_site": find_yielding_site,
-        "site.surviving_servers_if_behind": AsyncMock(return_value=()),
-        "site.run_with_client_for_servers": lambda path, servers, task: task(cluster_connection.connect()),
+        "hasys.cli.commands.site.find_yielding_site": find_yielding_site,
+        "hasys.cli.commands.site.surviving_servers_if_behind": AsyncMock(return_value=()),
+        "hasys.cli.commands.site.run_with_client_for_servers": lambda path, servers, task: task(
+            cluster_connection.connect()
+        ),
     }
     for name, replacement in replacements.items():
-        monkeypatch.setattr(f"hasys.cli.commands.{name}", replacement)
+        monkeypatch.setattr(name, replacement)
 
 
 @contextmanager
@@ -747,8 +752,8 @@ def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_pa
     config.me = SimpleNamespace(runs_groups=True)
     with prepared(Scenario("", (SERVICE, "apply jobs.yaml"))) as cluster:
         cluster.patch.setattr("hasys.model.scheduled_jobs.CONFIG_DIR", str(tmp_path))
-        for module in ("protect.orphaned_jobs", "uninstall"):
-            cluster.patch.setattr(f"hasys.cli.commands.{module}.load_local_config", lambda *_: config)
+        for module in ("hasys.cli.commands.protect.orphaned_jobs", "hasys.cli.commands.uninstall"):
+            cluster.patch.setattr(f"{module}.load_local_config", lambda *_: config)
         cluster.patch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
         cluster.patch.setattr("hasys.cli.commands.uninstall.install", lambda **_: None)
         cluster.patch.setattr("hasys.reconciler.cluster.persistent_object_cache.read_objects", lambda _: [])

@@ -26,7 +26,8 @@ BLOCKING_CALLS = (
 SOCKET_CALLS = ("accept", "connect", "recv", "recvfrom", "sendall")
 """The socket methods that may block unless the socket is non-blocking."""
 WATCHED_PACKAGES = [
-    f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "node.telemetry")
+    *(f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "node.telemetry")),
+    *(f"hasys.features.{feature}.agent" for feature in ("backups", "drills", "migration")),
 ]
 
 

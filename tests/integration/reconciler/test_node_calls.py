@@ -21,7 +21,6 @@ from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE
 from hasys.cli.main import app
 from hasys.features.backups.agent import wiring as backups
 from hasys.features.backups.agent.restores.service import RestoreService
-from hasys.features.backups.steps.setup import steps as backup_setup
 from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.drill_options import DrillInconclusive
@@ -31,8 +30,8 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.model.service_protection import Findings, Handback
 from hasys.node import jobs, witness_job_step
-from hasys.node.preparation import job as preparation_job
 from hasys.node.protection import step_command as service_command
+from hasys.node.step_runner import FEATURE_STEPS, get_feature_handlers
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.host.delegated_operations import CommandExecutor
 from hasys.reconciler.replicas.postgresql import database_requests
@@ -114,8 +113,8 @@ def test_every_audited_step_is_declared() -> None:
 
 async def test_every_step_has_a_handler(node: Any) -> None:
     config = MagicMock()
-    processes = {*volume_command.get_handlers(), *service_command.get_handlers(config), *jobs.get_handlers(config)}
-    processes.update(preparation_job.get_handlers(config), backup_setup.get_handlers(config))
+    processes = {*volume_command.get_handlers(), *jobs.get_handlers(config)}
+    processes.update(*(get_feature_handlers(subcommand, config) for subcommand in FEATURE_STEPS))
     assert {step for step in STEPS if not step.in_agent} == processes | {service_steps.describe_setup}
     agent = MagicMock(step_handlers={})
     await backups.wire(agent)

@@ -145,8 +145,12 @@ async def test_file_that_was_added_beside_the_programs_is_named(saved: Saved) ->
 
 
 async def test_large_file_with_its_old_size_and_time_is_restored(tmp_path: Path, monkeypatch) -> None:
-    for module in ("preparation.entries", "kit.contents", "kit.damage"):
-        monkeypatch.setattr(f"hasys.node.{module}.MAX_HASHED_BYTES", 8)
+    for module in (
+        "hasys.node.preparation.entries",
+        "hasys.features.backups.steps.kit.contents",
+        "hasys.features.backups.steps.kit.damage",
+    ):
+        monkeypatch.setattr(f"{module}.MAX_HASHED_BYTES", 8)
     saved = Saved(tmp_path)
     before = (file := saved.root / "site.conf").stat()
     file.write_text("encrypted")
