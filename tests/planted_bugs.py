@@ -384,7 +384,7 @@ BUGS = {
         "integration/store/test_generations.py integration/store/test_restore.py",
     ),
     "unprotect-outdated-node": Bug(
-        "workflows/protection/unprotect.py",
+        "features/protect/workflow/unprotect.py",
         "if len(primaries) > 1 or is_outdated:",
         "if len(primaries) > 1:",
         "unit/workflows/test_protection.py",

@@ -191,12 +191,12 @@ COMMANDS = {
         "join:join", _START, msg("help_summary.join", "Join this machine to a cluster with a join token.")
     ),
     "protect": _command(
-        "hasys.cli.commands.protect.protect:protect",
+        "hasys.features.protect.commands.protect:protect",
         _START,
         msg("help_summary.protect", "Make a running application highly available, as a group."),
     ),
     "unprotect": _command(
-        "hasys.cli.commands.protect.unprotect:unprotect",
+        "hasys.features.protect.commands.unprotect:unprotect",
         _START,
         msg("help_summary.unprotect", "Delete a group and return its service to systemd."),
     ),

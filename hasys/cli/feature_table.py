@@ -29,7 +29,7 @@ NODE_CHECKS: Sequence[Hook[Callable[[NodeConfig], Iterable[Finding]]]] = (
 )
 """The checks of ``hasys doctor`` on a node that runs groups."""
 FILE_CHECKS: Sequence[Hook[Callable[[NodeConfig], Iterable[Finding]]]] = (
-    Hook("hasys.node.doctor.application_settings:check_application_settings"),
+    Hook("hasys.features.protect.checks:check_application_settings"),
 )
 """The checks that read the files of groups, and that are therefore skipped while a group is frozen."""
 NEW_GROUP_OFFERS: Sequence[Hook[Callable[[str, Sequence[pb.Object], bool], None]]] = (
@@ -37,10 +37,10 @@ NEW_GROUP_OFFERS: Sequence[Hook[Callable[[str, Sequence[pb.Object], bool], None]
 )
 """What ``hasys protect`` offers for the group that it has created. The flag says whether it may ask questions."""
 FIX_DIFFERENCES: Hook[Callable[[str, ProposalReport, bool, bool], None]] = Hook(
-    "hasys.cli.commands.diff_fix:fix_differences"
+    "hasys.features.protect.commands.diff_fix:fix_differences"
 )
 """``hasys doctor diff GROUP --fix``. The flags are ``--yes`` and ``--dry-run``."""
 REPEAT_JOB: Hook[Callable[[Client, str, str, bool], Coroutine[object, object, str]]] = Hook(
-    "hasys.workflows.protection.jobs:repeat_job"
+    "hasys.features.protect.workflow.jobs:repeat_job"
 )
 """``hasys retry GROUP JOB``. The flag is ``--dry-run``."""

@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
 FEATURE_STEPS: Mapping[str, Sequence[Hook[Callable[[NodeConfig], Handlers]]]] = {
     "service": (
-        Hook("hasys.node.protection.step_command:get_handlers"),
-        Hook("hasys.node.preparation.job:get_handlers"),
+        Hook("hasys.features.protect.steps.services.step_command:get_handlers"),
+        Hook("hasys.features.protect.steps.preparation.job:get_handlers"),
         Hook("hasys.features.backups.steps.kit.handlers:get_handlers"),
     ),
     "backup-setup": (Hook("hasys.features.backups.steps.setup.steps:get_handlers"),),

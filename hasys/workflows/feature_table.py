@@ -14,8 +14,10 @@ if TYPE_CHECKING:
 # These prepare a new server of a group. Their first arguments are the client, the node and the group.
 INSTALL_SOFTWARE: Hook[
     Callable[[Client, str, str, Callable[[], bool], ProgressCallback, ProgressCallback], Awaitable[None]]
-] = Hook("hasys.workflows.protection.new_server:install_software")
+] = Hook("hasys.features.protect.workflow.new_server:install_software")
 INSTALL_JOBS: Hook[Callable[[Client, str, str], Awaitable[None]]] = Hook(
-    "hasys.workflows.protection.new_server:install_jobs"
+    "hasys.features.protect.workflow.new_server:install_jobs"
 )
-TAKE_OVER: Hook[Callable[[Client, str, str], Awaitable[None]]] = Hook("hasys.workflows.protection.protect:take_over_on")
+TAKE_OVER: Hook[Callable[[Client, str, str], Awaitable[None]]] = Hook(
+    "hasys.features.protect.workflow.protect:take_over_on"
+)

@@ -1,4 +1,4 @@
-"""Prepare the nodes of the web manager's group. :mod:`hasys.workflows.protection.protect` creates the group itself."""
+"""Prepare the nodes of the web manager's group. :mod:`hasys.features.protect` creates the group itself."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ RULES = {
             "features/backups/agent/backups/kit.py": "the caller limits the time of all sources of metadata",
             "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
             "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",
-            "node/protection/unit_jobs.py": "the wait ends when the unit makes no progress",
+            "features/protect/steps/services/unit_jobs.py": "the wait ends when the unit makes no progress",
         },
     ),
 }

@@ -47,16 +47,16 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Simulat
     for name, replacement in {
         "hasys.cli.commands.module.parameters.detect_value": lambda *_: "",
         "hasys.cli.commands.module.commands.list_local_addresses": list,
-        "hasys.cli.commands.protect.protect._inspect": lambda names, *_, **__: (
+        "hasys.features.protect.commands.protect._inspect": lambda names, *_, **__: (
             profile(names, ("/var/lib/mysql",)),
             ["n1", "n2"],
         ),
-        "hasys.cli.commands.protect.protect.list_local_addresses": list,
-        "hasys.cli.commands.protect.addition.local_node_name": lambda: "n1",
-        "hasys.cli.commands.protect.addition.new_parts.inspect": lambda names, *_: profile(names),
-        "hasys.cli.commands.protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
-        "hasys.cli.commands.protect.addition.new_parts.find_uses": lambda units: {},
-        "hasys.cli.commands.protect.flow.plan_proof": lambda *_: None,
+        "hasys.features.protect.commands.protect.list_local_addresses": list,
+        "hasys.features.protect.commands.addition.local_node_name": lambda: "n1",
+        "hasys.features.protect.commands.addition.new_parts.inspect": lambda names, *_: profile(names),
+        "hasys.features.protect.commands.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
+        "hasys.features.protect.commands.addition.new_parts.find_uses": lambda units: {},
+        "hasys.features.protect.commands.flow.plan_proof": lambda *_: None,
     }.items():
         monkeypatch.setattr(name, replacement)
     members = tuple(replace(member, addresses=("198.51.100.5",)) if member.site else member for member in MEMBERS)

@@ -23,6 +23,7 @@ from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
 from hasys.cli import cluster_connection
 from hasys.cli.commands import member
 from hasys.cli.main import app
+from hasys.features.protect.workflow.jobs import hold_jobs
 from hasys.model.errors import Refused
 from hasys.model.former_names import current_spelling, respell_command_line
 from hasys.model.group_change import FileStamp
@@ -33,7 +34,6 @@ from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitPr
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.group_settings.layout import Layout, layout_of
 from hasys.workflows.membership.members import evacuate_and_remove
-from hasys.workflows.protection.jobs import hold_jobs
 from hasys.workflows.timed_stops import STOP_SECONDS
 from hasys.workflows.tracking import Superseded, track_command
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
@@ -215,17 +215,17 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
     replacements: dict[str, Callable[..., object]] = {
         "hasys.cli.commands.module.parameters.detect_value": lambda *_: "",
-        "hasys.cli.commands.protect.protect._inspect": lambda names, *_, **__: (application(names), ["n1", "n2"]),
-        "hasys.cli.commands.protect.protect.list_local_addresses": list,
-        "hasys.cli.commands.protect.addition.local_node_name": lambda: "n1",
-        "hasys.cli.commands.protect.addition.new_parts.inspect": inspect_parts,
-        "hasys.cli.commands.protect.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
-        "hasys.cli.commands.protect.addition.new_parts.find_uses": lambda units: {},
-        "hasys.cli.commands.protect.flow.plan_proof": lambda *_: None,
-        "hasys.cli.commands.manager_protection.list_local_addresses": list,
-        "hasys.cli.commands.manager_protection.local_node_name": lambda: "n1",
-        "hasys.cli.commands.manager_protection.load_protection": lambda: None,
-        "hasys.cli.commands.manager_protection.inspect_manager": lambda wanted, node: (
+        "hasys.features.protect.commands.protect._inspect": lambda names, *_, **__: (application(names), ["n1", "n2"]),
+        "hasys.features.protect.commands.protect.list_local_addresses": list,
+        "hasys.features.protect.commands.addition.local_node_name": lambda: "n1",
+        "hasys.features.protect.commands.addition.new_parts.inspect": inspect_parts,
+        "hasys.features.protect.commands.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
+        "hasys.features.protect.commands.addition.new_parts.find_uses": lambda units: {},
+        "hasys.features.protect.commands.flow.plan_proof": lambda *_: None,
+        "hasys.features.protect.commands.manager_protection.list_local_addresses": list,
+        "hasys.features.protect.commands.manager_protection.local_node_name": lambda: "n1",
+        "hasys.features.protect.commands.manager_protection.load_protection": lambda: None,
+        "hasys.features.protect.commands.manager_protection.inspect_manager": lambda wanted, node: (
             ManagerCheck(wanted, node),
             profile(MANAGER_UNIT),
         ),
@@ -559,7 +559,7 @@ def test_impossible_changes_are_refused_beforehand() -> None:
 
 
 def test_unit_of_a_standby_does_not_replace_the_files_of_the_active(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.cli.commands.protect.data_origin._sample", lambda *_: [FileStamp("digest", 1, 1)])
+    monkeypatch.setattr("hasys.features.protect.commands.data_origin._sample", lambda *_: [FileStamp("digest", 1, 1)])
     with prepared(Scenario("", (SERVICE, "switchover db --to n2"))) as cluster:
         check_refused(cluster, f"{ADD} --path client", "active_has_data")
         check_refused(cluster, "protect --group db --path /data/missing --yes", "only_elsewhere")
@@ -604,7 +604,7 @@ def test_confirmed_proposal_covers_the_preparation(name: str, monkeypatch: pytes
         confirmed = (*scenario.command.split(), "--expect", *re.findall(r'"fingerprint": "(\w+)"', preview))
         with monkeypatch.context() as patch:
             plans = AsyncMock(return_value=[StandbyPlan("n2", has_work=True, fingerprint="replaces a file")])
-            patch.setattr("hasys.workflows.protection.preparation.plan_preparation", plans)
+            patch.setattr("hasys.features.protect.workflow.preparation.plan_preparation", plans)
             assert has_message(
                 " ".join(cluster.run(*confirmed).terminal.getvalue().split()), "cli_module.proposal_changed"
             )
@@ -616,8 +616,8 @@ def test_confirmed_fix_is_not_applied_in_the_other_direction() -> None:
         return [StandbyPlan(nodes[0], ("replace /etc/db.conf",), has_work=True, fingerprint="the same file")]
 
     with prepared(Scenario("", (SERVICE,))) as cluster:
-        cluster.patch.setattr("hasys.workflows.protection.repair.plan_preparation", plan)
-        cluster.patch.setattr("hasys.workflows.protection.repair.prepare_standbys", prepare := AsyncMock())
+        cluster.patch.setattr("hasys.features.protect.workflow.repair.plan_preparation", plan)
+        cluster.patch.setattr("hasys.features.protect.workflow.repair.prepare_standbys", prepare := AsyncMock())
         output = cluster.must_run("diff", "db", "--fix", "--dry-run", "-o", "json")
         proposal = json.loads(output[output.index("{") :])
         assert proposal["standbySteps"] == {"n2": ["replace /etc/db.conf"]}
@@ -738,7 +738,9 @@ def test_rollback_gives_the_jobs_back_after_a_slow_step_has_taken_them() -> None
     with prepared(Scenario("")) as cluster:
         execute, plan = cluster.nodes._execute, JobPlan((Job("dump.timer", "daily", "root", "dump", ""),))
         cluster.patch.setattr(cluster.nodes, "_execute", execute_slowly)
-        cluster.patch.setattr("hasys.workflows.protection.protect.hold_jobs", lambda *args: hold_jobs(*args[:3], plan))
+        cluster.patch.setattr(
+            "hasys.features.protect.workflow.protect.hold_jobs", lambda *args: hold_jobs(*args[:3], plan)
+        )
         cluster.run(*PROTECT.split(), "--no-module", after_step=after_step)
         cluster.sleep(6)
         assert ended == ["take-jobs", "hand-back"]
@@ -752,7 +754,7 @@ def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_pa
     config.me = SimpleNamespace(runs_groups=True)
     with prepared(Scenario("", (SERVICE, "apply jobs.yaml"))) as cluster:
         cluster.patch.setattr("hasys.model.scheduled_jobs.CONFIG_DIR", str(tmp_path))
-        for module in ("hasys.cli.commands.protect.orphaned_jobs", "hasys.cli.commands.uninstall"):
+        for module in ("hasys.features.protect.commands.orphaned_jobs", "hasys.cli.commands.uninstall"):
             cluster.patch.setattr(f"{module}.load_local_config", lambda *_: config)
         cluster.patch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
         cluster.patch.setattr("hasys.cli.commands.uninstall.install", lambda **_: None)

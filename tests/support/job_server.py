@@ -6,8 +6,8 @@ from pathlib import Path
 
 from hasys.comparison.machine import Machine
 from hasys.config.state.quarantine import Quarantine
+from hasys.features.protect.steps.services.job_search import find_jobs
 from hasys.model.scheduled_jobs import JobPlan, JobScope
-from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs.job_files import JobFiles
 
 GATE = "/etc/hasys-jobs/shop/gate || exit 0; "

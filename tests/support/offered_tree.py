@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from hasys.features.protect.steps.preparation.blueprint import Blueprint
+from hasys.features.protect.steps.preparation.channel import Channel
+from hasys.features.protect.steps.preparation.file_plan import FilePlan, plan_files
+from hasys.features.protect.steps.preparation.file_survey import FileSurvey
 from hasys.model.preparation import Needs
-from hasys.node.preparation.blueprint import Blueprint
-from hasys.node.preparation.channel import Channel
-from hasys.node.preparation.file_plan import FilePlan, plan_files
-from hasys.node.preparation.file_survey import FileSurvey
 from hasys.util.offers import MAX_READ_BYTES
 from tests.support.surveyed_files import NO_PACKAGES, open_files
 

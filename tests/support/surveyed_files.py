@@ -6,8 +6,8 @@ from hasys.comparison.config_text import Digester
 from hasys.comparison.examination import Examiner
 from hasys.comparison.machine import Machine
 from hasys.comparison.packages import open_database
-from hasys.node.preparation.entries import Files
-from hasys.node.preparation.inventory import Inventory
+from hasys.features.protect.steps.preparation.entries import Files
+from hasys.features.protect.steps.preparation.inventory import Inventory
 
 NO_PACKAGES = Inventory([], {})
 

@@ -17,8 +17,8 @@ from hasys.model.log_format import log_to_stderr
 _LAZY_COMMANDS = {
     "alerts": ("hasys.cli.commands.manager_alerts", "alerts"),
     "approve": ("hasys.cli.commands.approve", "approve"),
-    "protect": ("hasys.cli.commands.manager_protection", "protect"),
-    "unprotect": ("hasys.cli.commands.manager_protection", "unprotect"),
+    "protect": ("hasys.features.protect.commands.manager_protection", "protect"),
+    "unprotect": ("hasys.features.protect.commands.manager_protection", "unprotect"),
     "snapshot": ("hasys.cli.commands.manager_standby", "snapshot"),
     "standby": ("hasys.cli.commands.manager_standby", "standby"),
 }

@@ -1,1 +1,4 @@
-"""Inspect a systemd service on this machine, put it under the control of hasys, and return it to systemd."""
+"""Former name of :mod:`hasys.features.protect.steps.services`.
+
+It contains only names that must keep working.
+"""

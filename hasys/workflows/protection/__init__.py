@@ -1,1 +1,4 @@
-"""Put a running service into a new group, and give it back."""
+"""Former name of :mod:`hasys.features.protect.workflow`.
+
+It contains only names that must keep working.
+"""

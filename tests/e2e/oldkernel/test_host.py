@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from hasys.features.protect.steps.services.manager_steps import _render_standby_unit
 from hasys.lab.shell import run
 from hasys.manager.certificate import ensure_certificate
 from hasys.model.manager_protection import SETTINGS_FILE, ManagerProtection
 from hasys.node.installation.manager_systemd_units import SandboxedService
-from hasys.node.protection.manager_steps import _render_standby_unit
 from hasys.util import dataclass_json
 from tests import ROOT
 from tests.e2e.oldkernel.guests import PYTHON, TIMEOUT, create_guest, prepare_image

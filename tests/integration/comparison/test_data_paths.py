@@ -13,7 +13,7 @@ from hasys.comparison import owner_search
 from hasys.comparison.data_paths import DataScope, list_foreign_spools
 from hasys.comparison.group_records import GroupRecord
 from hasys.comparison.written_data import SETTLE_SECONDS, WrittenDataTracker
-from hasys.node.protection.data_search import find_owned_directories
+from hasys.features.protect.steps.services.data_search import find_owned_directories
 
 UID = 4321
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes the owners of files")

@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.manifest import load
+from hasys.features.protect.steps.services.service_links import find_engine
+from hasys.features.protect.workflow.service_manifest import render_manifest
 from hasys.lab import database
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile, UnitProfile
-from hasys.node.protection.service_links import find_engine
 from hasys.util.waiting import wait_until
-from hasys.workflows.protection.service_manifest import render_manifest
 
 PROGRAMS = ("postgres", "redis-server", "memcached", "mongod")
 SERVER = """

@@ -6,8 +6,8 @@ import os
 import subprocess
 from pathlib import Path
 
+from hasys.features.protect.steps.services.path_changes import SAMPLE_SIZE, check_paths, count_lacking, sample_files
 from hasys.model.group_change import PathCheck
-from hasys.node.protection.path_changes import SAMPLE_SIZE, check_paths, count_lacking, sample_files
 from tests.support.messages import has_message
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.node.preparation import databases
-from hasys.node.preparation.blueprint import Database
+from hasys.features.protect.steps.preparation import databases
+from hasys.features.protect.steps.preparation.blueprint import Database
 
 
 @pytest.mark.skipif(not shutil.which("pg_conftool"), reason="needs postgresql-common")

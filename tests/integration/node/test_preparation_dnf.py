@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.node.preparation import dnf, inventory
-from hasys.node.preparation.blueprint import Software
-from hasys.node.preparation.package_choice import choose_packages, select_changes
+from hasys.features.protect.steps.preparation import dnf, inventory
+from hasys.features.protect.steps.preparation.blueprint import Software
+from hasys.features.protect.steps.preparation.package_choice import choose_packages, select_changes
 from tests.support.messages import has_message
 
 pytestmark = [

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from hasys.features.protect.steps.preparation.blueprint import GROUP, USER
+from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.features.protect.steps.preparation.renumbering import change_owners
 from hasys.model.errors import Refused
-from hasys.node.preparation.blueprint import GROUP, USER
-from hasys.node.preparation.file_copy import copy_files
-from hasys.node.preparation.renumbering import change_owners
 from hasys.util.offers import MAX_READ_BYTES
 from tests.support.messages import pattern
 from tests.support.offered_tree import Source

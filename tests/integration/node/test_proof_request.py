@@ -11,17 +11,17 @@ from pathlib import Path
 
 import pytest
 
+from hasys.features.protect.steps.proof.activity import ActivityMeter, is_reached
+from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request
+from hasys.features.protect.steps.proof.own_address import find_address_mentions
+from hasys.features.protect.steps.proof.remote_backends import parse_peers
+from hasys.features.protect.steps.proof.request_choice import RequestChooser, encode_url, find_marker
+from hasys.features.protect.steps.proof.risky_settings import check_tomcat, judge_mysql, judge_redis
+from hasys.features.protect.steps.proof.web_sites import WebSites, parse_web_sites, read_configuration
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, with_defaults
-from hasys.node.proof.activity import ActivityMeter, is_reached
-from hasys.node.proof.monitor import build_monitor, choose_request
-from hasys.node.proof.own_address import find_address_mentions
-from hasys.node.proof.remote_backends import parse_peers
-from hasys.node.proof.request_choice import RequestChooser, encode_url, find_marker
-from hasys.node.proof.risky_settings import check_tomcat, judge_mysql, judge_redis
-from hasys.node.proof.web_sites import WebSites, parse_web_sites, read_configuration
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -83,7 +83,7 @@ def test_page_that_reaches_the_database_wins_over_the_default_page(server) -> No
 def test_unit_that_owns_the_port_is_reached_whatever_its_cpu_time_shows(server, monkeypatch) -> None:
     # A JVM compiles and collects garbage during the pauses, which hides the cost of a request.
     monkeypatch.setattr(ActivityMeter, "_read", lambda _: {"java": {}, "db": dict(server.work["database"]), "idle": {}})
-    monkeypatch.setattr("hasys.node.proof.monitor.list_unit_processes", list)
+    monkeypatch.setattr("hasys.features.protect.steps.proof.monitor.list_unit_processes", list)
     units, port = {"java": [os.getpid()], "db": [], "idle": []}, server.server_port
     request = choose_request(units, [Listener("tcp", port, "127.0.0.1")], [], f"http://wiki.example:{port}/wiki/")
     assert request.reaches == ("db", "java")

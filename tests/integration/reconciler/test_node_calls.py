@@ -21,6 +21,7 @@ from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE
 from hasys.cli.main import app
 from hasys.features.backups.agent import wiring as backups
 from hasys.features.backups.agent.restores.service import RestoreService
+from hasys.features.protect.steps.services import step_command as service_command
 from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.drill_options import DrillInconclusive
@@ -30,7 +31,6 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.model.service_protection import Findings, Handback
 from hasys.node import jobs, witness_job_step
-from hasys.node.protection import step_command as service_command
 from hasys.node.step_runner import FEATURE_STEPS, get_feature_handlers
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.host.delegated_operations import CommandExecutor

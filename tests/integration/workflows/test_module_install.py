@@ -16,6 +16,8 @@ from hasys.api.client import Client
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.node_steps.base import StepCall
+from hasys.features.protect.workflow.group_change.editor import GroupEditor
+from hasys.features.protect.workflow.service_manifest import render_manifest
 from hasys.model.cluster_level import LARGE_DATA, MIGRATION_LEVEL, STAGED_COPIES
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.service_protection import Prerequisites, ServiceProfile
@@ -29,8 +31,6 @@ from hasys.workflows.installation import modules
 from hasys.workflows.installation.preflight import may_accept_clients
 from hasys.workflows.installation.upgrade import OBJECTS_KEY
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
-from hasys.workflows.protection.group_change.editor import GroupEditor
-from hasys.workflows.protection.service_manifest import render_manifest
 from hasys.workflows.volumes import module_volume_setup
 from tests import ROOT
 from tests.support.cli import virtual_time

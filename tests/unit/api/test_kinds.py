@@ -18,7 +18,7 @@ HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 
 NOT_GENERIC = (
     "workflows/new_services/",
-    "workflows/protection/service_manifest.py",
+    "features/protect/workflow/service_manifest.py",
     "importing/",
     "adoption/",
     "lab/",
@@ -28,7 +28,8 @@ NOT_GENERIC = (
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
         # A proof sends its request to the address, and an added unit starts after it.
-        "node/doctor/application_settings.py", "node/proof/", "workflows/protection/group_change/editor.py",
+        "features/protect/checks.py", "features/protect/steps/proof/",
+        "features/protect/workflow/group_change/editor.py",
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "features/drills/sandbox/runner.py", "manager/cluster_state.py", "reconciler/guard/address_",
@@ -60,7 +61,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.
         "workflows/membership/group_nodes.py",
-        "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
+        "features/protect/commands/proposal.py", "features/protect/workflow/unprotect.py",
         # A module's upgrade replaces the addresses of the remote sites.
         "workflows/installation/upgrade.py",
         # The loss of an address's link runs the fault script of a Command.
@@ -73,33 +74,34 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # The two-node policy safe does not suit a standby script that starts a replica.
         "api/schema/quorum_mode_restrictions.py", "api/server/policy_change_requests.py", "cli/commands/member.py",
         # 'hasys protect' proposes a command that routes UDP replies.
-        "cli/commands/protect/proposal.py",
+        "features/protect/commands/proposal.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
     "SharedDisk": (
         "store/last_node.py",
         "reconciler/monitoring/standby_readiness.py", "reconciler/groups/teardown.py",
-        "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
+        "features/protect/commands/proposal.py", "features/protect/workflow/unprotect.py",
         "workflows/installation/rollback.py",
     ),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
         "cli/commands/replica_status.py",
-        "workflows/protection/group_change/checks.py",
+        "features/protect/workflow/group_change/checks.py",
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
         "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
         "reconciler/groups/teardown.py", "reconciler/guard/standby_groups_sender.py",
         "conversion/placement_input.py",
         "workflows/volumes/", "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "node/volumes/", "reconciler/monitoring/volume_metrics.py",
-        "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
+        "features/protect/commands/proposal.py", "features/protect/workflow/unprotect.py",
         "workflows/installation/rollback.py",
     ),
     "PostgreSQL": (
         "cli/commands/replica_status.py",
         # Databases and directories are backed up with different tools.
         "features/backups/workflow/data/", "features/backups/steps/setup/", "features/backups/commands/backup_offer.py",
-        "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/preparation.py",
+        "features/protect/steps/preparation/survey.py", "features/protect/steps/proof/monitor.py",
+        "features/protect/workflow/preparation.py",
         "workflows/protection/group_change/",
         "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
         "workflows/postgresql/",
@@ -113,7 +115,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/leader/group_status.py", "workflows/membership/node_preparation.py",
         "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "conversion/placement_input.py",
-        "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
+        "features/protect/commands/proposal.py", "features/protect/workflow/protect.py",
+        "features/protect/workflow/unprotect.py",
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
         # A restore returns a database and the directories to the same time.
         "features/backups/agent/restores/gate.py", "features/backups/agent/restores/stamps.py",
@@ -123,7 +126,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/replica_status.py",
         "features/backups/workflow/data/", "features/backups/commands/backup_offer.py",
         "features/backups/agent/backups/host.py",
-        "node/proof/risky_settings.py", "workflows/protection/group_change/",
+        "features/protect/steps/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/", "reconciler/host/package_upgrades.py",
@@ -131,7 +134,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/leader/directory_replica_status.py", "store/leader/group_status.py",
         "conversion/placement_input.py",
         "placement/replicated_data/directories.py", "workflows/replica_rebuild.py",
-        "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
+        "features/protect/commands/proposal.py", "features/protect/workflow/protect.py",
+        "features/protect/workflow/unprotect.py",
         "cli/commands/module/plan_summary.py", "workflows/installation/upgrade.py",
         # A restore replaces the files of directories.
         "features/backups/agent/restores/", "features/backups/restore/workspace.py",
@@ -141,11 +145,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
         # The units of an application are proven, prepared on a Standby, added and removed.
-        "cli/commands/protect/later_proof.py", "cli/commands/protect/proof.py", "node/doctor/application_settings.py",
-        "node/preparation/survey.py", "node/proof/monitor.py", "workflows/protection/group_change/",
+        "features/protect/commands/later_proof.py", "features/protect/commands/proof.py", "features/protect/checks.py",
+        "features/protect/steps/preparation/survey.py", "features/protect/steps/proof/monitor.py",
+        "workflows/protection/group_change/",
         "resources/application/kind_registration.py",
         "features/drills/agent/coordinator.py", "workflows/membership/node_preparation.py",
-        "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
+        "features/protect/commands/proposal.py", "features/protect/workflow/protect.py",
+        "features/protect/workflow/unprotect.py",
         "resources/orphan_cleanup.py",
         # The web manager's group is recognized by its unit.
         "workflows/manager_protection.py",
@@ -162,10 +168,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Database": ("workflows/installation/rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
-        "node/proof/risky_settings.py", "workflows/protection/group_change/",
+        "features/protect/steps/proof/risky_settings.py", "workflows/protection/group_change/",
         "api/schema/config_file_start_order.py",
         "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
-        "cli/commands/protect/proposal.py",
+        "features/protect/commands/proposal.py",
         # A restore brings back the saved content, and never adapts it to new servers.
         "features/backups/steps/bare_restore/adaptation.py", "features/backups/steps/kit/steps.py",
     ),
@@ -174,18 +180,18 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # The agent supplies the health checks of servers, and the addresses of a name.
     "LoadBalancer": ("monitors/load_balancer_checks.py",),
     "DnsName": (
-        "workflows/protection/group_change/editor.py",
+        "features/protect/workflow/group_change/editor.py",
         "cli/commands/site_checklist.py", "node/doctor/",
     ),
     "NetbiosName": ("node/doctor/",),
     "ScheduledJobs": (
-        "workflows/protection/", "cli/commands/protect/",
+        "features/protect/workflow/", "features/protect/commands/",
         # A backup holds the definitions of the jobs.
         "features/backups/steps/kit/group_setup.py", "features/backups/steps/kit/repair.py",
     ),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
-        "workflows/protection/group_change/checks.py",
+        "features/protect/workflow/group_change/checks.py",
         "reconciler/replicas/postgresql/manager.py",
         "workflows/postgresql/pooler.py",
     ),
@@ -193,7 +199,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Delay": ("api/schema/kinds/ocf_resource.py",),
     # The library of the OCF API reads the spec.
     "OcfResource": (
-        "workflows/protection/group_change/checks.py",
+        "features/protect/workflow/group_change/checks.py",
         "ocf/", "store/last_node.py",
         "api/client/__init__.py",
         "api/server/ocf_agents.py",

@@ -24,7 +24,7 @@ def test_checks_of_files_are_skipped(monkeypatch: pytest.MonkeyPatch, tmp_path: 
     for name in ("host_checks", "replication_ports"):
         monkeypatch.setattr(doctor, name, MagicMock())
     check_settings, check_backups = MagicMock(), MagicMock()
-    monkeypatch.setattr("hasys.node.doctor.application_settings.check_application_settings", check_settings)
+    monkeypatch.setattr("hasys.features.protect.checks.check_application_settings", check_settings)
     monkeypatch.setattr("hasys.features.backups.checks.check_backups", check_backups)
     plans = {"db": StoredPlan(Plan("db", 1, 1, ()), permitted=True)}
     StateFile(tmp_path).save(PersistentState(plans, frozen=frozenset(["db"] if is_frozen else [])))

@@ -11,14 +11,14 @@ import pytest
 
 from hasys.cli.commands.approve import describe
 from hasys.cli.commands.module.proposal_report import ProposalReport
-from hasys.cli.commands.protect import flow
+from hasys.features.protect.commands import flow
+from hasys.features.protect.steps.services.packages import Dpkg
+from hasys.features.protect.steps.services.prerequisites import check_prerequisites
+from hasys.features.protect.workflow import protect
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Findings, Fix, Prerequisites
-from hasys.node.protection.packages import Dpkg
-from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
-from hasys.workflows.protection import protect
 
 
 class NoPackages(Dpkg):

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
+from hasys.features.protect.steps.preparation import images
 from hasys.linux import cgroup, cgroup_migration
 from hasys.model import cgroup_path_validation
 from hasys.model.compose import fenced_cgroups_of, slice_of
@@ -18,7 +19,6 @@ from hasys.node.compose import layers, lifecycle, supervisor
 from hasys.node.compose import project as projects
 from hasys.node.compose.containers import LABEL_PREFIX, Container
 from hasys.node.compose.project import Project
-from hasys.node.preparation import images
 from hasys.util import commands, docker
 from tests.support.messages import pattern
 

@@ -11,20 +11,20 @@ from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.coverage import GroupState
 from hasys.comparison.machine import Machine
 from hasys.comparison.requirements import Requirements
+from hasys.features.protect.steps.services.job_runs import is_run_of
+from hasys.features.protect.steps.services.job_search import find_jobs
+from hasys.features.protect.workflow.jobs import build_resource
+from hasys.features.protect.workflow.unprotect import describe_group
 from hasys.model.compose import unit_of
 from hasys.model.crontab import Crontab, mask_secrets
 from hasys.model.difference_rules import NodeFact, assess
 from hasys.model.errors import Refused
 from hasys.model.scheduled_jobs import STAMP_PREFIX, Job, JobPlan, JobScope, is_job_name
-from hasys.node.protection.job_runs import is_run_of
-from hasys.node.protection.job_search import find_jobs
 from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
 from hasys.resources.scheduled_jobs.runs import Activity, Runs, name_runs
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.jobs import build_resource
-from hasys.workflows.protection.unprotect import describe_group
 from tests.support.job_server import GATE, SHOP, Server, add_each_kind
 from tests.support.messages import pattern
 

@@ -16,6 +16,7 @@ from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
 from hasys.cli.output import site_takeover_forecast
 from hasys.config import Member, NodeConfig
 from hasys.config.replacement_request import Replacement
+from hasys.features.protect.workflow.unprotect import describe_group
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.data_holders import DataHolders
 from hasys.model.errors import Refused
@@ -30,7 +31,6 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership import replacement
 from hasys.workflows.membership.group_nodes import GroupObjects, check_can_lose_node
-from hasys.workflows.protection.unprotect import describe_group
 from tests.support.messages import has_message
 from tests.support.placement.decisions import decide
 from tests.support.store.replicated_data import (

@@ -1,4 +1,7 @@
-"""The steps that prepare a Standby (:mod:`hasys.node.preparation`). ``name`` is the name of an offer."""
+"""The steps that prepare a Standby (:mod:`hasys.features.protect.steps.preparation`).
+
+``name`` is the name of an offer.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,4 @@
-"""Generate units for Compose projects and for programs that have none. See decision 0085."""
+"""Former name of :mod:`hasys.features.protect.steps.services.generated`.
+
+It contains only names that must keep working.
+"""

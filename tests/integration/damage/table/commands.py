@@ -14,10 +14,10 @@ from hasys.config.replacement_request import Replacement
 from hasys.config.state import records
 from hasys.config.state.rolling_plan import PlanFile, RollingPlan
 from hasys.features.backups.steps.kit import contents
+from hasys.features.protect.steps.preparation.journal import Journal, Move, Unfinished
+from hasys.features.protect.steps.services.generated import unit_files
+from hasys.features.protect.steps.services.step_command import Handback, read_handback
 from hasys.node.membership import invitations, join
-from hasys.node.preparation.journal import Journal, Move, Unfinished
-from hasys.node.protection.generated import unit_files
-from hasys.node.protection.step_command import Handback, read_handback
 from hasys.node.recovery import unfinished_restore
 from hasys.node.standalone import mode
 from hasys.node.volumes import data_import, tree_copy
@@ -140,7 +140,10 @@ FILES = [
         Outcome.DROPPED,
     ),
     *record_files(
-        "generated-units/app.service", ("node/protection/generated/unit_files.py:save_origin",), _origin, _origin
+        "generated-units/app.service",
+        ("features/protect/steps/services/generated/unit_files.py:save_origin",),
+        _origin,
+        _origin,
     ),
     *record_files(
         "data/tasks/1/task",
@@ -187,13 +190,13 @@ FILES = [
     ),
     *record_files(
         _PREPARATION,
-        ("node/preparation/journal.py:save",),
+        ("features/protect/steps/preparation/journal.py:save",),
         lambda root, version: Journal(root / _PREPARATION).save(Unfinished((Move("user", "app", 900, version),))),
         lambda root: Journal(root / _PREPARATION).state,
     ),
     *record_files(
         _HANDBACK,
-        ("node/protection/step_command.py:get_handlers",),
+        ("features/protect/steps/services/step_command.py:get_handlers",),
         lambda root, n: records.write(root / _HANDBACK, dataclass_json.encode(Handback("web", f"n{n}", (), ()))),
         lambda root: read_handback(root / _HANDBACK),
         Outcome.REFUSED,

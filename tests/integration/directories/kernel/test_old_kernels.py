@@ -86,7 +86,7 @@ def test_disk_that_was_mounted_again_starts_a_new_incarnation_despite_its_reused
 _CHECKS = """
 import anyio
 from hasys.model.service_protection import Prerequisites
-from hasys.node.protection.prerequisites import check_prerequisites
+from hasys.features.protect.steps.services.prerequisites import check_prerequisites
 from hasys.node.doctor.directories import check_directory_support
 from hasys.resources.replicated_directory.kind_registration import REPLICATED_DIRECTORY
 finding = check_directory_support(needed=True)

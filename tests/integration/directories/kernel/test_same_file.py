@@ -19,9 +19,9 @@ from hasys.features.backups.restic.repository import can_restore_holes
 from hasys.features.backups.restore.mirror import Mirror
 from hasys.features.backups.restore.objects import opened
 from hasys.features.drills.sandbox.clone import DirectoryClone
+from hasys.features.protect.steps.preparation.file_copy import copy_files
 from hasys.model.message_codes import DIFFERENT, SAME
 from hasys.model.snapshots import Snapshot
-from hasys.node.preparation.file_copy import copy_files
 from hasys.node.volumes.tree_copy import TreeCopy
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
 from tests.support.backups.repositories import connect, create_repository

@@ -16,11 +16,11 @@ from hasys.features.backups.steps.bare_restore.sources import GroupSource
 from hasys.features.backups.steps.kit import layout
 from hasys.features.backups.steps.kit.relations import select_group
 from hasys.features.backups.workflow.restores.execution import restore_group
+from hasys.features.protect.steps.preparation.blueprint import FILE, list_names
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES
+from hasys.features.protect.steps.preparation.steps import list_objects
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.preparation.blueprint import FILE, list_names
-from hasys.node.preparation.entries import CONFIG_TREES
-from hasys.node.preparation.steps import list_objects
 from hasys.util import commands
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings import layout as layouts

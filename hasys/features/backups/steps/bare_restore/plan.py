@@ -22,6 +22,9 @@ from hasys.features.backups.steps.bare_restore.provisioning import Provisioning
 from hasys.features.backups.steps.bare_restore.selection import describe_doubts
 from hasys.features.backups.steps.bare_restore.sources import GroupSource, SourceSearch
 from hasys.features.backups.steps.kit.download import describe_lack_of_space
+from hasys.features.protect.steps.preparation.steps import list_objects
+from hasys.features.protect.workflow.preparation import describe_plan
+from hasys.features.protect.workflow.protect import check_manifests, select_nodes
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.data_restore import describe_time
@@ -29,7 +32,6 @@ from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.preparation import StandbyPlan
 from hasys.model.protected_paths import is_within
-from hasys.node.preparation.steps import list_objects
 from hasys.util.files import nearest_existing
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.group_settings.layout import Layout, group_ref
@@ -37,8 +39,6 @@ from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_
 from hasys.workflows.membership.group_nodes import query_interfaces
 from hasys.workflows.node_calls import reachable_servers
 from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
-from hasys.workflows.protection.preparation import describe_plan
-from hasys.workflows.protection.protect import check_manifests, select_nodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,16 +16,16 @@ from hasys.api.schema.node_steps.job_steps import new_job_id
 from hasys.config import NodeConfig
 from hasys.features.backups.steps.kit import layout
 from hasys.features.backups.steps.kit.download import Kit
+from hasys.features.protect.steps.preparation.apt import archive_name
+from hasys.features.protect.steps.preparation.blueprint import FILE, Blueprint, Software, list_names
+from hasys.features.protect.steps.preparation.steps import list_objects
+from hasys.features.protect.workflow.preparation import follow_job, list_replicated_paths, plan_node
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.preparation import StandbyPlan
-from hasys.node.preparation.apt import archive_name
-from hasys.node.preparation.blueprint import FILE, Blueprint, Software, list_names
-from hasys.node.preparation.steps import list_objects
 from hasys.util.offers import Offer
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.protection.preparation import follow_job, list_replicated_paths, plan_node
 
 
 @dataclass(frozen=True, slots=True)

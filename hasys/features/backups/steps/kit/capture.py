@@ -25,23 +25,23 @@ from hasys.features.backups.steps.kit.layout import GroupSetup, KitIndex
 from hasys.features.backups.steps.kit.package_files import PackageFiles, locate
 from hasys.features.backups.steps.kit.relations import list_kit_groups, list_unreplicated, select_group
 from hasys.features.backups.steps.kit.stored_objects import read_state, select_grouped
+from hasys.features.protect.steps.preparation.blueprint import Blueprint, Package, Software, list_names
+from hasys.features.protect.steps.preparation.entries import Files, open_examiner
+from hasys.features.protect.steps.preparation.file_survey import FileSurvey
+from hasys.features.protect.steps.preparation.inventory import read_inventory, uses_apt
+from hasys.features.protect.steps.preparation.survey import survey
+from hasys.features.protect.workflow.preparation import list_replicated_paths
 from hasys.linux.namespaces import set_parent_death_signal
 from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import COVERAGE_PREFIXES
 from hasys.model.errors import HasysError
 from hasys.model.preparation import Needs
 from hasys.model.recovery_kit import CaptureResult
-from hasys.node.preparation.blueprint import Blueprint, Package, Software, list_names
-from hasys.node.preparation.entries import Files, open_examiner
-from hasys.node.preparation.file_survey import FileSurvey
-from hasys.node.preparation.inventory import read_inventory, uses_apt
-from hasys.node.preparation.survey import survey
 from hasys.store.backup_restore import Backup, encode_backup
 from hasys.util import dataclass_json, grpc_event_loop, systemd
 from hasys.util.files import ensure_private_directory, read_or_empty, replace_file, sync_directory
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings import layout as layouts
-from hasys.workflows.protection.preparation import list_replicated_paths
 
 NICE = 10
 """The priority of the rest of a backup."""

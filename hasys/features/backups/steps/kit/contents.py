@@ -16,13 +16,13 @@ from hasys.comparison.packages import hash_file
 from hasys.config.state.quarantine import NoSpace, has_space
 from hasys.features.backups.steps.kit.layout import image_name
 from hasys.features.backups.steps.kit.package_files import is_changed_after
+from hasys.features.protect.steps.preparation import images
+from hasys.features.protect.steps.preparation.apt import archive_name
+from hasys.features.protect.steps.preparation.blueprint import FILE, Entry, Package, list_names
+from hasys.features.protect.steps.preparation.entries import MAX_HASHED_BYTES
+from hasys.features.protect.steps.preparation.repackaging import provide_archives
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.preparation import images
-from hasys.node.preparation.apt import archive_name
-from hasys.node.preparation.blueprint import FILE, Entry, Package, list_names
-from hasys.node.preparation.entries import MAX_HASHED_BYTES
-from hasys.node.preparation.repackaging import provide_archives
 from hasys.util import dataclass_json
 from hasys.util.files import read_or_empty, replace_file, replacing
 

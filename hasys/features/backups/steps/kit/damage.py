@@ -12,12 +12,12 @@ from dataclasses import dataclass, field, replace
 
 from hasys.features.backups.steps.kit.layout import KitIndex
 from hasys.features.backups.steps.kit.package_files import PackageFiles, is_changed_after
+from hasys.features.protect.steps.preparation.blueprint import DIRECTORY, FILE, Blueprint, Entry, Package, list_names
+from hasys.features.protect.steps.preparation.entries import MAX_HASHED_BYTES, Files
+from hasys.features.protect.steps.preparation.file_plan import FilePlan, plan_files
+from hasys.features.protect.steps.preparation.file_survey import is_transient
+from hasys.features.protect.steps.preparation.inventory import Inventory, uses_apt
 from hasys.model.coded_messages import msg
-from hasys.node.preparation.blueprint import DIRECTORY, FILE, Blueprint, Entry, Package, list_names
-from hasys.node.preparation.entries import MAX_HASHED_BYTES, Files
-from hasys.node.preparation.file_plan import FilePlan, plan_files
-from hasys.node.preparation.file_survey import is_transient
-from hasys.node.preparation.inventory import Inventory, uses_apt
 
 _CREDENTIAL_FACTS = {"names", "secret"}
 """The comparison's attributes of a readable certificate or key."""

@@ -14,12 +14,12 @@ from hasys.config.state.quarantine import has_space
 from hasys.features.backups.restic.repository import Repository
 from hasys.features.backups.steps.kit import layout
 from hasys.features.backups.steps.kit.layout import KitIndex
+from hasys.features.protect.steps.preparation.blueprint import Blueprint
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.model.recovery_kit import KIT_NAME
 from hasys.model.snapshots import METADATA_PATH
-from hasys.node.preparation.blueprint import Blueprint
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, exclusive_lock
 from hasys.workflows.group_settings import layout as layouts

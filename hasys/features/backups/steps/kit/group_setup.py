@@ -15,13 +15,15 @@ from hasys.api.schema.kinds import resource_kind, unwrap_resource
 from hasys.config import NodeConfig
 from hasys.config.state.quarantine import Origin, Quarantine, disk_usage
 from hasys.features.backups.steps.kit.layout import GroupSetup, SettingsFile
+from hasys.features.protect.steps.preparation.entries import open_examiner
+from hasys.features.protect.steps.services.job_steps import open_job_files
+from hasys.features.protect.steps.services.takeover import read_socket_units, take_over
+from hasys.features.protect.workflow.preparation import list_replicated_paths
+from hasys.features.protect.workflow.unprotect import read_boot_units
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
 from hasys.model.service_protection import Takeover
-from hasys.node.preparation.entries import open_examiner
-from hasys.node.protection.job_steps import open_job_files
-from hasys.node.protection.takeover import read_socket_units, take_over
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql.configuration import local_files, merging
 from hasys.resources.postgresql.configuration.file_set import AUTO, ConfigFile, FileKind
@@ -32,8 +34,6 @@ from hasys.util import commands
 from hasys.util.files import read_or_empty, replace_file
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.group_settings.layout import Layout
-from hasys.workflows.protection.preparation import list_replicated_paths
-from hasys.workflows.protection.unprotect import read_boot_units
 
 _PGBACKREST_FILES = ("/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf", "/etc/pgbackrest/conf.d/*.conf")
 _PGBACKREST_REFERENCE = re.compile(r"^repo[\w-]+-file\s*=\s*(/\S+)", re.MULTILINE)

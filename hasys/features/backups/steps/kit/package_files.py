@@ -8,9 +8,9 @@ from functools import cache
 from pathlib import Path
 
 from hasys.comparison.packages import hash_file
-from hasys.node.preparation import inventory
-from hasys.node.preparation.blueprint import Package
-from hasys.node.preparation.entries import CONFIG_TREES, Files
+from hasys.features.protect.steps.preparation import inventory
+from hasys.features.protect.steps.preparation.blueprint import Package
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files
 from hasys.node.programs import query
 from hasys.util.files import read_or_empty
 

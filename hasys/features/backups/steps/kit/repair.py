@@ -16,24 +16,24 @@ from hasys.features.backups.steps.kit.download import Kit
 from hasys.features.backups.steps.kit.group_setup import keep_previous
 from hasys.features.backups.steps.kit.package_files import locate
 from hasys.features.backups.steps.kit.relations import list_unreplicated, select_group
+from hasys.features.protect.steps.preparation.apt import archive_name
+from hasys.features.protect.steps.preparation.blueprint import ABSENT, FILE, Package, list_names
+from hasys.features.protect.steps.preparation.channel import Reader
+from hasys.features.protect.steps.preparation.entries import Files, list_own_paths, open_examiner
+from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.features.protect.steps.preparation.file_plan import FilePlan, check_space
+from hasys.features.protect.steps.preparation.inventory import DPKG_DIR, read_inventory
+from hasys.features.protect.steps.services.job_steps import open_job_files
+from hasys.features.protect.workflow.preparation import list_replicated_paths
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import is_within
-from hasys.node.preparation.apt import archive_name
-from hasys.node.preparation.blueprint import ABSENT, FILE, Package, list_names
-from hasys.node.preparation.channel import Reader
-from hasys.node.preparation.entries import Files, list_own_paths, open_examiner
-from hasys.node.preparation.file_copy import copy_files
-from hasys.node.preparation.file_plan import FilePlan, check_space
-from hasys.node.preparation.inventory import DPKG_DIR, read_inventory
-from hasys.node.protection.job_steps import open_job_files
 from hasys.resources.scheduled_jobs.definitions import Definition, export_definitions, install_definitions
 from hasys.util import commands, systemd
 from hasys.util.files import read_or_empty
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.progress import ignore_progress
-from hasys.workflows.protection.preparation import list_replicated_paths
 
 
 class Copies(Reader):

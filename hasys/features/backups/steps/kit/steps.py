@@ -15,9 +15,9 @@ from hasys.features.backups.steps.kit.layout import KitIndex
 from hasys.features.backups.steps.kit.relations import select_group
 from hasys.features.backups.steps.kit.repair import repair as repair_node
 from hasys.features.backups.steps.kit.stored_objects import read_state, select_grouped
+from hasys.features.protect.steps.preparation.channel import connect, open_channel
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
-from hasys.node.preparation.channel import connect, open_channel
 from hasys.util import dataclass_json, grpc_event_loop
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

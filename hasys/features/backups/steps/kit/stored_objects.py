@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds import MEMBER_KINDS, metadata, ref_of
 from hasys.config import NodeConfig
-from hasys.node.preparation.channel import connect
+from hasys.features.protect.steps.preparation.channel import connect
 from hasys.store.backup_restore import Backup, parse_state
 from hasys.store.migration_backup import back_up_running_log
 from hasys.v1 import objects_pb2 as pb

@@ -14,8 +14,8 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.features.backups.steps.setup.databases import prepare_database
+from hasys.features.protect.steps.preparation.channel import connect, open_channel
 from hasys.model.errors import HasysError, Unavailable
-from hasys.node.preparation.channel import connect, open_channel
 from hasys.util import backup_secrets, grpc_event_loop
 from hasys.util.offers import DESCRIPTION
 

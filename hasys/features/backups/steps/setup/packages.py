@@ -52,8 +52,8 @@ def install(config: NodeConfig, programs: list[str]) -> None:
 
 
 def main(packages: Sequence[str]) -> int:
-    from hasys.node.preparation import apt  # Slow to import, and only the job needs it.
-    from hasys.node.preparation.package_units import quiet_environment
+    from hasys.features.protect.steps.preparation import apt  # Slow to import, and only the job needs it.
+    from hasys.features.protect.steps.preparation.package_units import quiet_environment
 
     def run(*argv: str) -> int:
         options = commands.Options(environment=quiet_environment(), capture=False)

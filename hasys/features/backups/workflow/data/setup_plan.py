@@ -14,6 +14,7 @@ from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.features.backups.workflow.data.access import list_programs
 from hasys.features.backups.workflow.data.database_setup import select_databases
 from hasys.features.backups.workflow.data.group_data import GroupData, not_set_up_message
+from hasys.features.protect.workflow.preparation import list_replicated_paths
 from hasys.model.backup_setup import PGBACKREST, NodeFacts
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
@@ -21,7 +22,6 @@ from hasys.model.protected_paths import is_within
 from hasys.model.snapshots import format_time
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
-from hasys.workflows.protection.preparation import list_replicated_paths
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

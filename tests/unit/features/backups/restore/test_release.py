@@ -16,13 +16,13 @@ from hasys.api.schema.kinds import Ref
 from hasys.features.backups.agent.restores.context import RestoreContext
 from hasys.features.backups.agent.restores.service import GroupRestores
 from hasys.features.backups.workflow.restores import execution, planning
+from hasys.features.protect.workflow.unprotect import find_holder
 from hasys.model.cluster_level import BACKUPS
 from hasys.model.data_restore import CHANGING, Marker, Source
 from hasys.model.errors import Refused
 from hasys.node import restored_data
 from hasys.node.standalone import mode
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.protection.unprotect import find_holder
 from tests.support.messages import has_message, pattern
 
 CODE = "data_restore.partly_restored"

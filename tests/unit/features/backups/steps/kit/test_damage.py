@@ -13,12 +13,12 @@ from hasys.features.backups.steps.kit import contents
 from hasys.features.backups.steps.kit.damage import Damage, find_damage
 from hasys.features.backups.steps.kit.layout import KitIndex
 from hasys.features.backups.steps.kit.repair import Copies
+from hasys.features.protect.steps.preparation import inventory
+from hasys.features.protect.steps.preparation.blueprint import Blueprint, Package, Software
+from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.features.protect.steps.preparation.file_survey import FileSurvey
+from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.model.preparation import Needs
-from hasys.node.preparation import inventory
-from hasys.node.preparation.blueprint import Blueprint, Package, Software
-from hasys.node.preparation.file_copy import copy_files
-from hasys.node.preparation.file_survey import FileSurvey
-from hasys.node.preparation.inventory import Inventory
 from tests.support.messages import has_message, is_message
 from tests.support.surveyed_files import NO_PACKAGES, open_files, write
 
@@ -146,7 +146,7 @@ async def test_file_that_was_added_beside_the_programs_is_named(saved: Saved) ->
 
 async def test_large_file_with_its_old_size_and_time_is_restored(tmp_path: Path, monkeypatch) -> None:
     for module in (
-        "hasys.node.preparation.entries",
+        "hasys.features.protect.steps.preparation.entries",
         "hasys.features.backups.steps.kit.contents",
         "hasys.features.backups.steps.kit.damage",
     ):

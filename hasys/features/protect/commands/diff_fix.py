@@ -1,0 +1,74 @@
+"""The option ``--fix`` of ``hasys doctor diff``, which makes the Standbys equal to the Active."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.confirmation import confirm_plan
+from hasys.cli.interrupts import multi_step
+from hasys.cli.output.printing import print_message
+from hasys.features.protect.workflow.preparation import describe_plan
+from hasys.features.protect.workflow.repair import Repair, execute_repair, plan_repair, wait_for_comparison
+from hasys.model import cluster_level
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import Refused
+from hasys.workflows.installation.preflight import can_prepare
+from hasys.workflows.node_calls import reachable_servers
+
+
+@multi_step(on_hangup="interrupt")
+def fix_differences(group: str, report: ProposalReport, yes: bool, dry_run: bool) -> None:
+    """Show the plan for each Standby, and carry it out after a confirmation."""
+    repairs = run_with_client(lambda cluster: _plan(cluster, group, report))
+    for repair in repairs:
+        for line in describe_plan(repair.plan, repair.needs.source):
+            print_message(line)
+        for line in repair.plan.findings.warnings:
+            report.warn(msg("cli_member.warning", "warning: {message}", message=line))
+    if obstacles := [line for repair in repairs for line in repair.plan.findings.obstacles]:
+        report.obstacles = obstacles
+        report.fixes = [fix for repair in repairs for fix in repair.plan.findings.fixes]
+        summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
+        raise Refused(join_texts("\n", (summary, *obstacles)))
+    _propose(group, [repair for repair in repairs if repair.plan.steps], report)
+    if not report.standby_steps:
+        print_message(msg("cli_diff.nothing_to_fix", "there is nothing to install or copy"))
+    elif not dry_run:
+        if not confirm_plan(yes=yes):
+            raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
+        for repair in repairs:
+            run_with_client(partial(execute_repair, repair=repair, on_progress=print_message))
+        print_message(msg("cli_diff.waiting", "waiting for the next comparison ..."))
+        run_with_client(lambda cluster: wait_for_comparison(cluster, group))
+
+
+def _propose(group: str, repairs: list[Repair], report: ProposalReport) -> None:
+    """Fill in the report. Its fingerprint includes the direction, which a failover after the preview reverses."""
+    report.standby_steps = {repair.plan.node: list(repair.plan.steps) for repair in repairs}
+    report.effects = [
+        msg("cli_diff.direction", "{node} is changed to match {source}", node=item.plan.node, source=item.needs.source)
+        for item in repairs
+    ]
+    report.propose(group, ())
+    report.seal(f"{item.needs.source} {item.plan.node} {item.plan.fingerprint} {item.copies_jobs}" for item in repairs)
+
+
+async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> list[Repair]:
+    comparison = await cluster.differences(group)
+    if not await can_prepare(cluster):
+        raise Refused(cluster_level.upgrade_required_message("--fix", cluster_level.APPLICATIONS))
+    reachable, stored = await reachable_servers(cluster), (await cluster.get("Group", group)).group
+    if comparison.active not in reachable:
+        raise Refused(
+            msg(
+                "cli_diff.no_source",
+                "group {group} has no Active to copy from; see 'hasys status {group}'",
+                group=group,
+            )
+        )
+    standbys = [node.name for node in stored.spec.nodes if node.name != comparison.active]
+    for node in (node for node in standbys if node not in reachable):
+        report.warn(msg("cli_diff.node_skipped", "warning: {node} is not Ready, so it is left out", node=node))
+    return [await plan_repair(cluster, comparison, node) for node in standbys if node in reachable]

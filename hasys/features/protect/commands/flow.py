@@ -1,0 +1,253 @@
+"""The steps of ``hasys protect`` for a new group: plan, check, confirm, apply and report."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.commands.module.sources import localized
+from hasys.cli.commands.new.display_name_option import with_display_name
+from hasys.cli.confirmation import confirm
+from hasys.cli.feature_table import NEW_GROUP_OFFERS
+from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import echo, warn
+from hasys.features.protect.commands import jobs, proposal
+from hasys.features.protect.commands.local_parts import with_local_parts
+from hasys.features.protect.commands.proof import NONE, ProofPlan, plan_proof, run_proof
+from hasys.features.protect.commands.request import Request
+from hasys.features.protect.commands.rollback import apply_or_roll_back
+from hasys.features.protect.commands.standbys import Standbys, plan_standbys
+from hasys.features.protect.steps.services import inspection
+from hasys.features.protect.workflow import protect as workflow
+from hasys.features.protect.workflow import service_manifest
+from hasys.features.protect.workflow.jobs import add_jobs, extend_manifest, wait_for_runs
+from hasys.features.protect.workflow.preparation import derive_needs
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Refused
+from hasys.model.message_codes import ReasonKind
+from hasys.model.service_protection import Findings, ServiceProfile
+from hasys.modules import templates
+from hasys.modules.definition import Module
+from hasys.util.features import find_all
+from hasys.util.files import create_and_sync_file
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation import modules
+
+
+def protect_without_module(request: Request) -> None:
+    """Build the group from the inspection."""
+    profile = request.profile
+    request = jobs.plan_jobs(request, (*profile.directories, *(file.path for file in profile.files)))
+    plan = run_with_client(
+        lambda cluster: workflow.plan_protect(
+            cluster, profile, request.group, request.nodes, request.address, request.site_addresses
+        )
+    )
+    plan = replace(plan, manifest=_complete_manifest(plan.manifest, request), jobs=request.jobs)
+    objects = workflow.load_manifest(plan.manifest).objects
+    request.report.propose(plan.manifest, objects)
+    proposal.print_group(request.group, objects)
+    if not profile.data_directories:
+        request.report.warn(
+            msg("protect.no_data", "no data directory was found; data that is only in memory is lost at each move")
+        )
+    if plan.addresses is not None:
+        plan.addresses.report_site_address_hints(echo)
+        ports = service_manifest.udp_ports_without_reply_address(profile)
+        if ports and not service_manifest.can_route_replies(plan.addresses):
+            request.report.warn(
+                msg(
+                    "protect.udp_reply_address",
+                    "replies from UDP port {port} may not come from the virtual IP; configure the service to listen "
+                    "on that address",
+                    port=ports[0],
+                )
+            )
+    standbys = _check_findings(request, profile, objects)
+    proof = _plan_proof(request, objects)
+    if _is_confirmed(request, plan.manifest, standbys):
+        standbys.prepare()
+        apply_or_roll_back(
+            profile,
+            request.group,
+            request.timeout,
+            lambda: run_with_client(
+                lambda cluster: workflow.execute_protect(
+                    cluster, plan, request.timeout, inspection.is_listening, print_message
+                )
+            ),
+        )
+        _report_result(request, proof, objects)
+
+
+def protect_with_module(request: Request, definition: Module, values: dict[str, str]) -> None:
+    """Build the group of a lone service from its module."""
+    profile, group = request.profile, request.group
+    folder = [values["folder"]] if "folder" in values else profile.data_directories
+    request = jobs.plan_jobs(request, (*profile.config_directories, *folder))
+    needed = profile.prerequisites
+    unit_files = {path: value for path, value in needed.identical_files.items() if "/systemd/" in path}
+    needed, findings = replace(needed, identical_files=unit_files), Findings(profile.findings.obstacles)
+    if values.get("data") == "copies":  # PostgreSQL replicates by itself, and hasys sets its listen_addresses.
+        note = msg(
+            "protect.postgresql_shared_configuration",
+            "the other nodes get this postgresql.conf and pg_hba.conf; their own go to the quarantine if they differ",
+        )
+        needed, findings = replace(needed, users=(), groups=()), Findings(warnings=(note,))
+    if findings.obstacles and not request.force:  # The module's own checks would report only one of them.
+        _report_findings(request, findings)
+    try:
+        plan, refusal = _plan_module(request, definition, values), None
+    except Refused as error:  # The preparation may install what another node lacks.
+        plan, refusal = _plan_module(request, definition, values, is_provisional=True), error
+    manifests = modules.load_manifest(definition, plan.manifest)
+    request.report.propose(plan.manifest, manifests.objects, plan.values)
+    run_with_client(lambda cluster: workflow.check_manifests(cluster, manifests))
+    proposal.print_group(group, manifests.objects)
+    standbys = _check_findings(request, replace(profile, prerequisites=needed, findings=findings), manifests.objects)
+    if refusal is not None and not standbys.has_work:
+        raise refusal
+    for line in plan.warnings:
+        request.report.warn(line)
+    if plan.addresses is not None:
+        plan.addresses.report_site_address_hints(echo)
+    if plan.volume is not None:
+        print_message(
+            msg(
+                "cli_module.plan_volume",
+                "first: {device} is created on both servers and filled with the contents of {directory} on {node}",
+                device=plan.volume.plan.device,
+                directory=plan.volume.directory,
+                node=plan.nodes[0],
+            )
+        )
+    proof = _plan_proof(request, manifests.objects)
+    if not _is_confirmed(request, plan.manifest, standbys):
+        return
+    standbys.prepare()
+    if refusal is not None:
+        shown, plan = plan.warnings, _plan_module(request, definition, values)
+        for line in (line for line in plan.warnings if line not in shown):
+            request.report.warn(line)
+
+    def install() -> None:
+        source = request.nodes[0]
+        run_with_client(lambda cluster: wait_for_runs(cluster, group, source, request.jobs, print_message))
+        run_with_client(
+            lambda cluster: modules.execute_install(
+                cluster, plan, request.timeout, dry_run_first=False, on_progress=print_message, on_warning=warn
+            )
+        )
+        run_with_client(lambda cluster: add_jobs(cluster, group, source, request.jobs, request.timeout, warn))
+
+    if values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
+        install()
+    else:
+        apply_or_roll_back(profile, group, request.timeout, install)
+    if definition.notes:
+        print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
+    _report_result(request, proof, manifests.objects)
+
+
+def _plan_module(
+    request: Request, definition: Module, values: dict[str, str], *, is_provisional: bool = False
+) -> modules.InstallPlan:
+    plan = run_with_client(
+        lambda cluster: modules.plan_install(
+            cluster, definition, request.group, request.nodes, values, site_addresses=request.site_addresses,
+            is_provisional=is_provisional, on_progress=print_message,
+        )
+    )  # fmt: skip
+    manifest = _complete_manifest(plan.manifest, request)
+    return replace(plan, manifest=manifest, command="hasys protect", display_name=request.display_name)
+
+
+def _complete_manifest(manifest: str, request: Request) -> str:
+    named = with_display_name(manifest, request.display_name)
+    return with_local_parts(named, request.skipped, request.profile.linked_units)
+
+
+def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence[pb.Object]) -> Standbys:
+    """Print the plans for the other nodes and the warnings about all, and refuse if there is an obstacle."""
+    needs = derive_needs(request.group, profile.prerequisites, objects, request.jobs, request.skipped)
+    standbys = plan_standbys(needs, profile.prerequisites, request.nodes, request.report)
+    _report_findings(request, profile.findings + standbys.findings)
+    return standbys
+
+
+def _report_findings(request: Request, findings: Findings) -> None:
+    obstacles = findings.obstacles
+    for line in (*findings.warnings, *(obstacles if request.force else ())):
+        request.report.warn(line)
+    if obstacles and not request.force:
+        request.report.obstacles += obstacles
+        request.report.fixes += findings.fixes
+        summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
+        raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
+
+
+def _plan_proof(request: Request, objects: Sequence[pb.Object]) -> ProofPlan | None:
+    profile = request.profile
+    listeners = [*profile.listeners, *(listener for part in profile.parts for listener in part.listeners)]
+    options = request.proof
+    if profile.linked_units and not options.method:  # A drill would wait minutes for the units that the group lacks.
+        options = replace(options, method=NONE)
+    return plan_proof(request.group, objects, profile.units, listeners, options, request.report)
+
+
+def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
+    """State what applying does, and return whether to apply."""
+    jobs.print_jobs(request.jobs, request.report)
+    request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
+    print_message(
+        msg(
+            "protect.consequences",
+            "{unit} will be disabled on {nodes} and restarted under hasys. The other nodes get the data of {node}, and "
+            "keep a backup of the files that this replaces.",
+            unit=", ".join(request.profile.units),
+            nodes=", ".join(request.nodes),
+            node=request.nodes[0],
+        )
+    )
+    if not (request.dry_run or request.yes):
+        confirm(default=True)
+    if request.out is not None:
+        create_and_sync_file(request.out, extend_manifest(manifest, request.group, request.jobs))
+    return not request.dry_run
+
+
+def report_redundancy(group: str) -> None:
+    """Wait briefly for a new group to become redundant, and print the result."""
+    reason, typed = run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group))
+    if typed.kind == ReasonKind.NEEDED_FOR_MAJORITY:
+        print_message(
+            msg(
+                "protect.manual_failover",
+                "Group {group} is running, but will not fail over automatically. If its server fails, run "
+                "'hasys recover' on the Standby. To make the failover automatic, see 'hasys help two-servers'.",
+                group=group,
+            )
+        )
+    elif reason:
+        print_message(
+            msg(
+                "protect.not_redundant_yet",
+                "Group {group} is running, but is not redundant yet ({reason}). See 'hasys status {group}'.",
+                group=group,
+                reason=reason,
+            )
+        )
+    else:
+        print_message(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
+
+
+def _report_result(request: Request, proof: ProofPlan | None, objects: Sequence[pb.Object]) -> None:
+    error = run_proof(proof, request.timeout)
+    report_redundancy(request.group)
+    if request.address is not None:
+        print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))
+    if error:
+        raise Refused(error)
+    for offer in find_all(NEW_GROUP_OFFERS):
+        offer(request.group, objects, not request.yes)

@@ -1,0 +1,65 @@
+"""Show and install the units that ``hasys protect`` generates."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.cli.output.printing import print_message
+from hasys.features.protect.steps.services.generated import handover, offers, unit_files
+from hasys.features.protect.steps.services.generated.program_unit import indent
+from hasys.features.protect.steps.services.generated.unit_files import GeneratedUnit
+from hasys.model.coded_messages import concat, join_texts, msg, program_output
+from hasys.model.preparation import Needs
+
+
+def derive(needs: Needs) -> list[GeneratedUnit]:
+    """Return those of the units that do not exist yet. Raises :class:`Refused`."""
+    return offers.generate([offer for unit in needs.units if (offer := offers.list_offers().get(unit))], needs.skipped)
+
+
+def complete(needs: Needs, units: Sequence[GeneratedUnit]) -> Needs:
+    """Add what the other nodes need for the units."""
+    for item in units:
+        needs = replace(needs, paths=(*needs.paths, *item.programs, *item.files), images=(*needs.images, *item.images))
+    return needs
+
+
+def print_plan(units: Sequence[GeneratedUnit], report: ProposalReport) -> None:
+    for item in units:
+        notes = [
+            *item.notes,
+            *(
+                msg("generated.line_note", "The start line at {location} becomes a comment.", location=line.location)
+                for line in item.origin.lines
+            ),
+            *(msg("generated.unit_note", "{unit} is stopped and disabled.", unit=name) for name in item.origin.units),
+        ]
+        reason = msg("generated.reason", "hasys creates {unit}.", unit=item.unit)
+        report.units[item.unit] = join_texts(" ", (reason, *notes))
+        heading = msg("generated.new_unit", "New unit {path}:", path=item.files[0])
+        text = indent(item.text.removeprefix(unit_files.HEADER))
+        print_message(concat(heading, "\n", program_output(text), "\n", join_texts(" ", notes)))
+    if units:
+        print_message(
+            msg(
+                "generated.other_nodes",
+                "The other nodes get the same units, and any line or unit that starts the same programs there is "
+                "disabled.",
+            )
+        )
+
+
+@contextmanager
+def installing(units: Sequence[GeneratedUnit]) -> Iterator[None]:
+    """Write the units, and remove them again if the block fails. The block must not stop their programs."""
+    try:
+        for item in units:
+            unit_files.install(item)
+        yield
+    except BaseException:
+        for item in units:
+            handover.discard(item.unit)
+        raise

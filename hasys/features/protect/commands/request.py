@@ -1,0 +1,37 @@
+"""The input of the steps of ``hasys protect``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.cli.commands.module.proposal_report import ProposalReport
+from hasys.features.protect.commands.proof import ProofOptions
+from hasys.model.scheduled_jobs import JobPlan
+from hasys.model.service_protection import ServiceProfile
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The inspected service or application, and the options of one invocation."""
+
+    profile: ServiceProfile
+    group: str
+    nodes: Sequence[str]
+    address: VirtualAddress | None
+    site_addresses: Sequence[str]
+    out: Path | None
+    dry_run: bool
+    force: bool
+    yes: bool
+    timeout: float
+    display_name: str
+    report: ProposalReport
+    skipped: Sequence[str] = ()
+    """The arguments of ``--skip``: real paths, and the names of units."""
+    added_jobs: Sequence[str] = ()
+    skipped_jobs: Sequence[str] = ()
+    jobs: JobPlan = field(default_factory=JobPlan)
+    proof: ProofOptions = field(default_factory=ProofOptions)

@@ -1,0 +1,1 @@
+"""What ``hasys protect`` and ``hasys unprotect`` do on one machine."""

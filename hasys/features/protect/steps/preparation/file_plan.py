@@ -1,0 +1,150 @@
+"""Compare the entries of a blueprint with the files of this machine."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.config.state.quarantine import has_space
+from hasys.features.protect.steps.preparation.blueprint import (
+    ABSENT,
+    DIRECTORY,
+    FILE,
+    LINK,
+    Blueprint,
+    Entry,
+    list_names,
+)
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, has_same_content
+from hasys.features.protect.steps.preparation.inventory import Inventory
+from hasys.model.coded_messages import msg
+from hasys.model.data_rate_and_size_units import format_bytes
+from hasys.util.files import nearest_existing
+
+_INACTIVE_FILE = re.compile(r".*(~|\.((dpkg|ucf)-\w+|rpmnew|rpmsave|bak|old|orig|log|pid|lock)|-available/.*|/\.[^/]*)")
+
+
+@dataclass(slots=True)
+class FilePlan:
+    """The changes to files. Parents come before their content."""
+
+    written: list[Entry] = field(default_factory=list)
+    adjusted: list[Entry] = field(default_factory=list)
+    """The entries whose content stays."""
+    replaced: list[str] = field(default_factory=list)
+    newer: list[str] = field(default_factory=list)
+    """The replaced files that were changed later than those of the source."""
+    removed: list[str] = field(default_factory=list)
+    locations: dict[str, str] = field(default_factory=dict)
+    """The real path of each entry here, where a directory may be a link to another disk."""
+    obstacles: list[str] = field(default_factory=list)
+
+    def describe(self) -> Iterator[str]:
+        copied = [entry for entry in self.written if entry.type != DIRECTORY and entry.root]
+        if copied := [entry for entry in copied if "packaged" not in entry.fact]:
+            sizes, roots = Counter[str](), {entry.root for entry in copied}
+            outermost = {root: min(roots.intersection(map(str, Path(root).parents)), default=root) for root in roots}
+            for entry in copied:
+                sizes[outermost[entry.root]] += entry.size
+            names, size = list_names((root for root, _ in sizes.most_common()), 25), format_bytes(sizes.total())
+            yield msg("preparation.copy", "copy {names} ({size})", names=names, size=size)
+        parents = {os.path.dirname(entry.path) for entry in self.written}
+        if created := [e.path for e in self.written if e.type == DIRECTORY and e.root == e.path not in parents]:
+            yield msg("preparation.create_directories", "create the directories {names}", names=list_names(created))
+        if self.replaced:
+            names = list_names(self.replaced, 25)
+            yield msg("preparation.replace", "replace {names}, and keep the old files in the quarantine", names=names)
+        if self.removed:
+            yield msg("preparation.remove", "move {names} to the quarantine", names=list_names(self.removed, 25))
+        if self.adjusted:
+            names = list_names(entry.path for entry in self.adjusted)
+            yield msg("preparation.adjust", "correct the owner or the permissions of {names}", names=names)
+
+
+def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_packages: Collection[str]) -> FilePlan:
+    """Return what differs. ``new_packages`` are being installed, so their default configuration counts for nothing."""
+    plan, versions = FilePlan(), {package.name: package.version for package in blueprint.software.packages}
+    directories, fresh = {"": ""}, set[str]()
+    for entry in blueprint.entries:
+        parent, _, name = entry.path.rpartition("/")
+        if parent not in directories or name in ("", ".", ".."):
+            continue
+        path = plan.locations[entry.path] = f"{directories[parent]}/{name}"
+        if files.is_off_limits(path):
+            continue
+        current = Entry(path, ABSENT) if parent in fresh else files.describe(path)
+        if (entry.type, current.type, current.user) == (DIRECTORY, LINK, "root") and os.path.isdir(path):
+            directories[entry.path] = os.path.realpath(path)
+            continue
+        is_binding = entry.is_required or entry.package in new_packages
+        owners = inventory.owners_of(path)
+        if entry.type == FILE and not path.startswith(CONFIG_TREES):  # A program must match the rest of its package.
+            is_binding &= all(inventory.packages[owner].version == versions.get(owner) for owner in owners)
+        is_written = False
+        if entry.type == ABSENT:
+            plan.removed += [path] if current.type in (FILE, LINK) and not owners else []
+        elif current.type == ABSENT:
+            is_written = is_binding or not entry.package or entry.type == DIRECTORY
+        elif has_same_content(entry, current):
+            plan.adjusted += [entry] if is_binding and _permissions(entry) != _permissions(current) else []
+        elif current.type == DIRECTORY and (inventory.is_shared(path) or files.has_foreign_content(path)):
+            plan.obstacles.append(
+                msg(
+                    "preparation.directory_in_the_way",
+                    "{path} is a directory that other programs use, but a link or a file on the other node; give it "
+                    "the same layout on both nodes",
+                    path=path,
+                )
+            )
+        elif is_written := is_binding or entry.type == DIRECTORY:
+            plan.replaced.append(path)
+            plan.newer += (
+                [path] if current.modified_ns > entry.modified_ns > 0 and "packaged" not in current.fact else []
+            )
+        if is_written:
+            plan.written.append(entry)
+            fresh.add(entry.path)
+        if entry.type == DIRECTORY:
+            directories[entry.path] = path
+    extra = _find_extra_files(blueprint, files, inventory, {*plan.locations.values(), *plan.locations})
+    replaced = tuple(f"{path}/" for path in plan.replaced)
+    plan.removed += (path for path in dict.fromkeys(extra) if not path.startswith(replaced))
+    return plan
+
+
+def _permissions(entry: Entry) -> object:
+    return entry.user, entry.group, entry.mode, entry.xattrs
+
+
+def _find_extra_files(blueprint: Blueprint, files: Files, inventory: Inventory, known: set[str]) -> Iterator[str]:
+    offered = {package.name for package in blueprint.software.packages}
+    for root in blueprint.mirrored:
+        for parent, directories, names in os.walk(root) if os.path.realpath(root) == root else ():
+            directories[:] = sorted(name for name in directories if not files.is_off_limits(f"{parent}/{name}"))
+            for path in (f"{parent}/{name}" for name in sorted(names)):
+                is_kept = path in known or files.is_off_limits(path) or _INACTIVE_FILE.fullmatch(path)
+                if not is_kept and offered.issuperset(inventory.owners_of(os.path.realpath(path))):
+                    yield path
+
+
+def check_space(plan: FilePlan, package_bytes: int) -> Iterator[str]:
+    """Yield an obstacle for each file system that is too small. An archive has about a third of its package's size."""
+    by_root = Counter({"/usr": package_bytes, "/var": package_bytes // 3})
+    for entry in plan.written:
+        by_root[entry.root or entry.path] += entry.size
+    needed, examples = Counter[Path](), dict[int, Path]()
+    for root, size in by_root.most_common():
+        directory = nearest_existing(Path(root))
+        needed[examples.setdefault(directory.stat().st_dev, directory)] += size
+    for directory, size in needed.items():
+        if not has_space(directory, size):
+            yield msg(
+                "preparation.no_space",
+                "{path} has too little free space for {size}; free some space there",
+                path=directory,
+                size=format_bytes(size),
+            )

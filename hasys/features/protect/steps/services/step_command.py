@@ -1,0 +1,94 @@
+"""Run the steps of ``hasys protect`` and ``hasys unprotect`` that must run on a particular node."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from hasys.api.schema.node_steps import service_steps
+from hasys.api.schema.node_steps.base import (
+    Handlers,
+)
+from hasys.config import NodeConfig
+from hasys.config.state import records
+from hasys.features.protect.steps.services import job_steps, manager_steps, path_changes
+from hasys.features.protect.steps.services.handback import hand_back, remove_metadata_of
+from hasys.features.protect.steps.services.obstacles import check_other_writers
+from hasys.features.protect.steps.services.packages import open_package_database
+from hasys.features.protect.steps.services.prerequisites import check_prerequisites
+from hasys.features.protect.steps.services.takeover import read_socket_units, take_over
+from hasys.manager.protection.settings import load_protection
+from hasys.model.service_protection import Findings, Handback, Prerequisites
+from hasys.node.installation import notifier_service
+from hasys.node.programs import show_unit
+from hasys.node.step_runner import require_root
+from hasys.util import dataclass_json
+from hasys.util.files import ensure_private_directory
+
+RECORD_DIRECTORY = "unprotect"
+"""The directory, next to node.yaml, with the handbacks that are not finished."""
+
+
+def read_handback(file: Path) -> Handback | None:
+    """Return the unfinished handback in a file, if there is one. Raises :class:`Refused` or ``OSError``."""
+    try:
+        return records.read(file, dataclass_json.parser(Handback), records.IfRemoved.REFUSE)
+    except records.Damaged as error:
+        raise records.refusal(file, error) from None
+
+
+def get_handlers(config: NodeConfig) -> Handlers:
+    """Return the handler of each step. Raises :class:`Refused` without root."""
+    require_root()
+    node, directory = config.name, config.path.parent / RECORD_DIRECTORY
+
+    def save(handback: Handback) -> None:
+        ensure_private_directory(directory)
+        records.write(_record_file(directory, handback.group), dataclass_json.encode(handback))
+
+    def load(group: str) -> Handback | None:
+        return read_handback(_record_file(directory, group))
+
+    def forget(group: str) -> None:
+        records.remove(_record_file(directory, group))
+        with suppress(OSError):  # Another group has a record.
+            directory.rmdir()
+
+    def give_back(request: Handback) -> Findings:
+        try:
+            return hand_back(request, node)
+        finally:  # The jobs must not stay off because a service fails to start.
+            job_steps.release(config, request.group, None, request.holder)
+
+    return dict(
+        (
+            *job_steps.get_handlers(config).items(),
+            service_steps.check.handled_by(_check),
+            service_steps.sockets.handled_by(read_socket_units),
+            service_steps.take_over.handled_by(take_over),
+            service_steps.hand_back.handled_by(give_back),
+            service_steps.remove_metadata.handled_by(remove_metadata_of),
+            service_steps.save.handled_by(save),
+            service_steps.load.handled_by(load),
+            service_steps.forget.handled_by(forget),
+            service_steps.manager_check.handled_by(lambda request: manager_steps.check_node(request, node)),
+            service_steps.manager_load.handled_by(load_protection),
+            service_steps.manager_install.handled_by(lambda protection: manager_steps.install(protection, node)),
+            service_steps.manager_start.handled_by(manager_steps.start_standby),
+            service_steps.manager_remove.handled_by(manager_steps.remove),
+            *notifier_service.get_handlers(config).items(),
+            *path_changes.get_handlers(config.data_dir, config.name).items(),
+        )
+    )
+
+
+def _check(needed: Prerequisites) -> Findings:
+    unit = show_unit(needed.unit)
+    findings = check_prerequisites(needed, open_package_database(), has_unit=unit["LoadState"] == "loaded")
+    writers = check_other_writers(needed.directories, needed.excluded, *map(show_unit, needed.units))
+    return replace(findings, obstacles=(*findings.obstacles, *writers))
+
+
+def _record_file(directory: Path, group: str) -> Path:
+    return directory / f"{Path(group).name}.json"

@@ -1,0 +1,1 @@
+"""Put a running service into a new group, and give it back."""

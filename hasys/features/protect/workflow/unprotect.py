@@ -1,0 +1,313 @@
+"""Delete a group and return its services to systemd, on the node that has the current data.
+
+The group is stopped first, so that the node with the current data can no longer change. The nodes then save what
+remains to be done, because the deletion removes that information from the store. A second run continues from there.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.group_placement import named_groups
+from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
+from hasys.api.schema.kinds.scheduled_jobs import list_sources
+from hasys.api.schema.node_steps import service_steps
+from hasys.api.schema.unfinished_commands import is_obsolete
+from hasys.conversion.placement_input import group_of
+from hasys.features.protect.workflow.jobs import GATING_STEPS, wait_for_gated_runs
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.data_restore import partly_restored_message
+from hasys.model.errors import NotFound, Refused
+from hasys.model.scheduled_jobs import is_timer
+from hasys.model.service_protection import BOOT_UNITS_LABEL, Handback
+from hasys.placement.replicated_data import data_of, records_of
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation import rollback
+from hasys.workflows.installation.replica_metadata_removal import remove_replica_metadata
+from hasys.workflows.node_calls import (
+    call_step,
+    reachable_servers,
+)
+from hasys.workflows.operations import run_operation_or_raise
+from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
+from hasys.workflows.wait import wait_until_gone
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+@dataclass(frozen=True, slots=True)
+class UnprotectPlan:
+    """The effects of removing the protection of a group."""
+
+    handback: Handback
+    addresses: Sequence[str] = ()
+    abandoned: Sequence[Ref] = ()
+    """The programs and shares that have no systemd unit, and that therefore stay stopped."""
+    has_backups: bool = False
+    """Whether hasys archives the WAL of a database in the group."""
+    undo: rollback.Undo | None = None
+    """Set if the interrupted installation of a module is undone instead."""
+
+
+async def plan_unprotect(cluster: Client, name: str) -> UnprotectPlan:
+    """Check that the protection can be removed now, without changing anything. Raises :class:`Refused`."""
+    record = await find_interrupted(cluster, name)
+    if record is not None and (undo := rollback.Undo.load(record)) is not None:
+        group = await rollback.find_group(cluster, name)
+        if group is None or not (undo.has_managed_data or is_obsolete(record, group)):
+            return UnprotectPlan(undo.handback, undo=undo)
+    return await _plan_handback(cluster, name)
+
+
+async def _plan_handback(cluster: Client, name: str) -> UnprotectPlan:
+    groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
+    if name not in groups:
+        plan = UnprotectPlan(await _load_handback(cluster, name))
+    else:
+        group = groups[name]
+        if group.spec.mode == pb.GroupSpec.Farm or group.metadata.owner:
+            raise Refused(
+                msg(
+                    "unprotect.farm",
+                    "{group} is a farm, which runs on all nodes; run 'hasys config delete group {group}', and enable "
+                    "the service on each node that should keep it",
+                    group=group.metadata.owner or name,
+                )
+            )
+        await _check_no_dependents(cluster, name, list(groups.values()))
+        plan = describe_group(group, (await cluster.list("", name)).objects)
+    if plan.handback.holder not in await reachable_servers(cluster):
+        raise rollback.holder_unreachable_error(plan.handback.holder, name)
+    return plan
+
+
+async def unprotect_group(
+    cluster: Client,
+    name: str,
+    timeout: float,
+    on_progress: ProgressCallback = ignore_progress,
+    on_warning: ProgressCallback = ignore_progress,
+    *,
+    enable: bool = True,
+) -> Handback:
+    """Remove the protection of a group, or finish an earlier attempt. Return the handback that was carried out.
+
+    Without ``enable``, the services are started but do not start at boot.
+    """
+    plan = await plan_unprotect(cluster, name)
+    if plan.undo is not None:
+        return await _undo_installation(cluster, plan.undo, on_progress)
+    handback = plan.handback
+    await wait_for_gated_runs(cluster, [name], on_progress)
+    async with _track(cluster, name):
+        await wait_for_abandoned_steps(cluster, (*handback.units, *GATING_STEPS), timeout)
+        if group := await rollback.find_group(cluster, name):
+            # A node that cannot run the steps must be found while the service still runs.
+            await call_step(cluster, handback.holder, service_steps.load(name))
+            if not group.status.assignment.stopped and not group.metadata.HasField("deleting"):
+                on_progress(msg("unprotect.stopping", "stopping group {group}", group=name))
+                await _stop_group(cluster, name, timeout)
+            handback = replace((await _plan_handback(cluster, name)).handback, enable=enable)
+            for node in await _reachable_nodes_of(cluster, handback):
+                await call_step(cluster, node, service_steps.save(handback))
+            with suppress(NotFound):
+                await cluster.delete(Ref("Group", "", name))
+            await wait_until_gone(cluster, [Ref("Group", "", name)], timeout)
+            on_progress(msg("unprotect.deleted", "deleted group {group}", group=name))
+        reachable = await _reachable_nodes_of(cluster, handback)
+        for node in reachable:
+            findings = await call_step(cluster, node, service_steps.hand_back(handback))
+            for warning in findings.warnings:
+                on_warning(warning)
+        await remove_replica_metadata(cluster, handback, on_warning)
+    for node in reversed(reachable):
+        await call_step(cluster, node, service_steps.forget(name))
+    for node in handback.nodes:
+        if node not in reachable:
+            on_warning(_describe_unreachable_standby(node, handback))
+    return handback
+
+
+def _track(cluster: Client, name: str, undo: str = "") -> AbstractAsyncContextManager[TrackedCommand]:
+    command = "hasys unprotect"
+    return track_command(
+        cluster, name, command, f"{command} {name}", expiry=pb.UnfinishedCommand.GroupRunning, undo=undo
+    )
+
+
+async def _undo_installation(cluster: Client, undo: rollback.Undo, on_progress: ProgressCallback) -> Handback:
+    async with _track(cluster, undo.handback.group, undo.dump()) as tracked:
+        handback, result = await rollback.give_back(cluster, undo, tracked)
+        if not tracked.is_finished:
+            raise Refused(result)
+    on_progress(result)
+    return replace(handback, units=())  # The undo commands start only what ran before.
+
+
+def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
+    """Return the node that has the group's current data. Raises :class:`Refused` if no single node is known to."""
+    status, nodes = group.status, [node.name for node in sorted(group.spec.nodes, key=lambda node: -node.priority)]
+    if status.restore.unfinished:  # Nothing would keep systemd from starting the service on mixed files.
+        raise Refused(partly_restored_message(group.metadata.name))
+    if len(nodes) == 1:
+        return nodes[0]
+    view = group_of(group, {ref_of(obj): obj for obj in resources})
+    all_data = records_of(view) if view.deleting else data_of(view)  # The resources are deleted before their group.
+    primaries = {data.last_primary for data in all_data} - {""}
+    is_outdated = any(
+        data.is_undecided or (data.proves_sync and data.last_primary not in ("", *data.current_nodes))
+        for data in all_data
+    )
+    if len(primaries) > 1 or is_outdated:
+        raise Refused(
+            msg(
+                "unprotect.holder_unknown",
+                "no single node is known to have all current data of {group}; get the group running first (see "
+                "'hasys status {group}')",
+                group=group.metadata.name,
+            )
+        )
+    # If the replication never started, the data is still where the administrator had it.
+    sources = (str(getattr(item.spec, "first_copy", "")) for item in filter(None, map(unwrap_resource, resources)))
+    return next(filter(None, (*primaries, *sources, status.assignment.node, status.assignment.last_node, *nodes)))
+
+
+def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPlan:
+    """Return the plan for a group with the given objects. Raises :class:`Refused` if its data is on a disk."""
+    resources = _in_start_order([obj for obj in objects if unwrap_resource(obj) is not None])
+    holder, name = find_holder(group, resources), group.metadata.name
+    handback = Handback(
+        group=name,
+        holder=holder,
+        nodes=tuple(node.name for node in group.spec.nodes),
+        units=tuple(obj.systemd_unit.spec.unit for obj in resources if obj.HasField("systemd_unit")),
+        directories=tuple(o.replicated_directory.spec.path for o in resources if o.HasField("replicated_directory")),
+        databases=tuple(obj.postgresql.spec.cluster for obj in resources if obj.HasField("postgresql")),
+        boot_units=read_boot_units(resources),
+    )
+    if any(obj.HasField("shared_disk") or obj.HasField("replicated_volume") for obj in resources):
+        problem = msg(
+            "unprotect.disk",
+            "group {group} keeps its data on a disk that only hasys mounts; run these commands on {node} instead, add "
+            "the mount to /etc/fstab there, and never mount a shared disk on two nodes",
+            group=name,
+            node=holder,
+        )
+        raise Refused(concat(problem, *(f"\n  {command}" for command in _disk_commands(handback, resources))))
+    return UnprotectPlan(
+        handback,
+        addresses=[obj.virtual_ip.spec.address.partition("/")[0] for obj in resources if obj.HasField("virtual_ip")],
+        abandoned=[
+            ref_of(obj)
+            for obj in resources
+            if obj.WhichOneof("kind") in ("application", "database", "share", "load_balancer", "ocf_resource")
+        ],
+        has_backups=any(obj.postgresql.spec.HasField("backup") for obj in resources),
+    )
+
+
+def read_boot_units(objects: Sequence[pb.Object]) -> dict[str, tuple[str, ...]]:
+    """Return, for each unit of an application, the units that were enabled before it was protected."""
+    return {
+        unit.spec.unit: tuple(unit.metadata.labels[BOOT_UNITS_LABEL].split())
+        for unit in (obj.systemd_unit for obj in objects)
+        if BOOT_UNITS_LABEL in unit.metadata.labels
+    }
+
+
+def _disk_commands(handback: Handback, resources: Sequence[pb.Object]) -> Iterator[str]:
+    """Yield the commands that return the services of a group whose data is on a DRBD volume or a shared disk."""
+    group = handback.group
+    if jobs := [name for obj in resources for name in list_sources(obj.scheduled_jobs)]:
+        options = (f"--unit={name}" if is_timer(name) else f"--path={name}" for name in jobs)
+        yield shlex.join(["hasys", "unprotect", group, *options, "--yes"])
+    volumes = [obj.replicated_volume for obj in resources if obj.HasField("replicated_volume")]
+    for volume in volumes:  # The DRBD configuration names the disk only until the volume is removed.
+        yield f"disk_{volume.metadata.name.replace('-', '_')}=$(drbdadm sh-ll-dev {volume.spec.drbd_resource})"
+    if volumes:
+        others = (ref_of(obj) for obj in resources if not obj.HasField("replicated_volume"))
+        if names := " ".join(f"{ref.kind.lower()}/{ref.name}" for ref in others):
+            yield f"hasys config delete -g {group} {names}"
+        yield from (f"hasys data volume remove {volume.metadata.name} -g {group}" for volume in volumes)
+    yield f"hasys config delete group {group}"
+    for volume in volumes:
+        yield f"mount $disk_{volume.metadata.name.replace('-', '_')} {shlex.quote(volume.spec.mount_point)}"
+    for disk in (obj.shared_disk.spec for obj in resources if obj.HasField("shared_disk")):
+        yield shlex.join(["mount", disk.device, disk.mount_point])
+    yield from (f"systemctl enable --now {unit}" for unit in handback.units)
+
+
+def _in_start_order(objects: Sequence[pb.Object]) -> list[pb.Object]:
+    """Sort resources so that each follows those in its ``after`` field. The store admits no cycles."""
+    after = {ref_of(obj).name: member.spec.after for obj in objects if (member := unwrap_resource(obj)) is not None}
+    depth = dict.fromkeys(after, 0)
+    for _ in after:
+        depth = {name: 1 + max((depth.get(other, 0) for other in after[name]), default=0) for name in after}
+    return sorted(objects, key=lambda obj: depth[ref_of(obj).name])
+
+
+async def _check_no_dependents(cluster: Client, name: str, groups: Sequence[pb.Group]) -> None:
+    """Refuse if another group needs this one, names it in a placement rule, or serves reads from its replicas."""
+    monitors = (obj.monitor for obj in (await cluster.list("Monitor")).objects)
+    dependents = {
+        group.metadata.name for group in groups if name in (*group.spec.needs, *named_groups(group.spec).values())
+    }
+    dependents |= {monitor.metadata.group for monitor in monitors if monitor.spec.copy.group == name} - {name}
+    if dependents:
+        raise Refused(
+            msg(
+                "unprotect.dependents",
+                "other groups depend on {group}; unprotect or delete them first: {names}",
+                group=name,
+                names=", ".join(sorted(dependents)),
+            )
+        )
+
+
+async def _stop_group(cluster: Client, name: str, timeout: float) -> None:
+    spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="hasys unprotect")
+    await run_operation_or_raise(cluster, spec, timeout)
+
+
+async def _load_handback(cluster: Client, name: str) -> Handback:
+    """Return the unfinished handback of a deleted group. Raises :class:`NotFound` if no reachable node has one.
+
+    A record is obsolete if the holder has removed its own, which it does last, or if a group has the unit again.
+    """
+    reachable = await reachable_servers(cluster)
+    claimed = {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
+    for node in reachable:
+        handback = await call_step(cluster, node, service_steps.load(name))
+        if (
+            handback
+            and (handback.holder == node or handback.holder not in reachable)
+            and claimed.isdisjoint(handback.units)
+        ):
+            return handback
+    raise NotFound(msg("unprotect.group_not_found", "there is no group {group}; 'hasys status' lists them", group=name))
+
+
+async def _reachable_nodes_of(cluster: Client, handback: Handback) -> list[str]:
+    """Return the holder, followed by the other nodes of the group that are reachable."""
+    others = (node for node in await reachable_servers(cluster) if node in handback.nodes and node != handback.holder)
+    return [handback.holder, *others]
+
+
+def _describe_unreachable_standby(node: str, handback: Handback) -> str:
+    notes = [msg("unprotect.standby_unreachable", "{node} is not reachable, and releases its replica later", node=node)]
+    notes += (
+        msg(
+            "unprotect.disable_database_later",
+            "then write 'manual' into /etc/postgresql/{name}/start.conf there",
+            name=name,
+        )
+        for name in handback.databases
+        if not name.startswith("/")
+    )
+    return join_texts("; ", notes)

@@ -1,0 +1,3 @@
+"""Use the fixtures of the CLI tests."""
+
+from tests.support.cli.fixtures import *  # noqa: F403
