@@ -252,7 +252,9 @@ COMMANDS = {
         msg("help_summary.postgresql", "Inspect and operate replicated PostgreSQL databases."),
     ),
     "manager": _command(
-        "manager:manager", _MANAGE, msg("help_summary.manager", "Set up the web manager, which also sends the alerts.")
+        "hasys.cli.commands.manager:manager",
+        _MANAGE,
+        msg("help_summary.manager", "Set up the web manager, which also sends the alerts."),
     ),
     "help": _command("help:help_", _MANAGE, msg("help_summary.help", "Explain a command, or search the manual.")),
     "describe": _command(

@@ -44,3 +44,5 @@ REPEAT_JOB: Hook[Callable[[Client, str, str, bool], Coroutine[object, object, st
     "hasys.features.protect.workflow.jobs:repeat_job"
 )
 """``hasys retry GROUP JOB``. The flag is ``--dry-run``."""
+MANAGER_SERVER: Hook[object] = Hook("hasys.manager.server:serve")
+"""What ``hasys demo --manager`` will start in a process of its own."""

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps.base import (
     PROGRESS_FILE_VARIABLE,
@@ -21,25 +20,7 @@ from hasys.api.schema.node_steps.replies import (
 )
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.util.features import Hook, find_all
 from hasys.util.files import replace_file
-
-if TYPE_CHECKING:
-    from hasys.config import NodeConfig
-
-FEATURE_STEPS: Mapping[str, Sequence[Hook[Callable[[NodeConfig], Handlers]]]] = {
-    "service": (
-        Hook("hasys.features.protect.steps.services.step_command:get_handlers"),
-        Hook("hasys.features.protect.steps.preparation.job:get_handlers"),
-        Hook("hasys.features.backups.steps.kit.handlers:get_handlers"),
-    ),
-    "backup-setup": (Hook("hasys.features.backups.steps.setup.steps:get_handlers"),),
-}
-"""For each subcommand of ``hasys node``, the functions with which the features handle its steps."""
-
-
-def get_feature_handlers(subcommand: str, config: NodeConfig) -> Handlers:
-    return {step: handler for get in find_all(FEATURE_STEPS[subcommand]) for step, handler in get(config).items()}
 
 
 def serve_step(command: Sequence[str], get_handlers: Callable[[], Handlers], echo: Callable[[str], None]) -> None:

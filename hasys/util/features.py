@@ -1,10 +1,10 @@
-"""Reach a feature from the base, which must work without :mod:`hasys.features`.
+"""Reach a feature from the base, which must work without :mod:`hasys.features` and :mod:`hasys.manager`.
 
 Only these tables name the code of a feature:
 
 - :mod:`hasys.cli.command_table` has the commands.
 - :mod:`hasys.cli.feature_table` has the status lines, the checks, and the parts of other commands.
-- :mod:`hasys.node.step_runner` has the handlers of the node steps.
+- :mod:`hasys.node.feature_table` has the handlers of the node steps, and the parts of other work on a machine.
 - :mod:`hasys.reconciler.kind_loader` has the services of the agent.
 - :mod:`hasys.workflows.feature_table` has the parts of other workflows.
 """
@@ -19,12 +19,13 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
 _Target = TypeVar("_Target")
+_PACKAGE_DEPTHS = {"hasys.features": 3, "hasys.manager": 2}
 
 
 def package_of(module: str) -> str:
     """Return the package of the feature to which a module belongs, or "" if the module is in the base."""
     names = module.split(".")
-    return ".".join(names[:3]) if names[:2] == ["hasys", "features"] else ""
+    return ".".join(names[: _PACKAGE_DEPTHS.get(".".join(names[:2]), 0)])
 
 
 class Hook(Generic[_Target]):

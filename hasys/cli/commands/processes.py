@@ -173,7 +173,8 @@ def node_volume(step: str, arguments: str) -> None:
 def node_service(step: str, argument: str) -> None:
     """Run one step of 'hasys protect' or 'hasys unprotect' on this node. Those commands invoke this one."""
     from hasys.node.config_discovery import load_local_config
-    from hasys.node.step_runner import get_feature_handlers, serve_step
+    from hasys.node.feature_table import get_feature_handlers
+    from hasys.node.step_runner import serve_step
 
     words = ["hasys", "node", "service", step, argument]
     serve_step(words, lambda: get_feature_handlers("service", load_local_config()), click.echo)
@@ -185,7 +186,8 @@ def node_service(step: str, argument: str) -> None:
 def node_backup_setup(step: str, arguments: str) -> None:
     """Run one step of 'hasys data backup' on this node. That command invokes this one on each node."""
     from hasys.node.config_discovery import load_local_config
-    from hasys.node.step_runner import get_feature_handlers, serve_step
+    from hasys.node.feature_table import get_feature_handlers
+    from hasys.node.step_runner import serve_step
 
     words = ["hasys", "node", "backup-setup", step, arguments]
     serve_step(words, lambda: get_feature_handlers("backup-setup", load_local_config()), click.echo)

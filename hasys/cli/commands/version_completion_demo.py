@@ -79,9 +79,10 @@ def demo(keep: bool, data: bool, manager: bool) -> int:
     Creates three machines from Linux namespaces and a web server behind a virtual IP address, then simulates a power
     failure so that you can watch the failover.
     """
+    from hasys.cli.feature_table import MANAGER_SERVER
     from hasys.lab.demo import run
 
     if manager:
         with requires_extra("manager"):
-            import hasys.manager.server  # noqa: F401  # Fail before the cluster is created.
+            MANAGER_SERVER.require()  # Fail before the cluster is created.
     return int(run(keep, data, manager))

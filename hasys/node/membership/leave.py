@@ -13,6 +13,7 @@ from hasys.config.state.quarantine import Quarantine
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node.certificates.renewal import find_local_ca
+from hasys.node.feature_table import REMOVE_NOTIFIER
 from hasys.node.installation.manager_systemd_units import NOTIFIER_DIR
 from hasys.node.installation.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.node.membership import invitations
@@ -94,9 +95,8 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
             )
         )
     remove_drop_ins(config)
-    if config.me.runs_groups and os.access(NOTIFIER_DIR, os.W_OK) and config.ca.exists():
-        from hasys.node.installation.notifier_service import remove_notifier  # A witness may run on Windows.
-
+    has_notifier = config.me.runs_groups and os.access(NOTIFIER_DIR, os.W_OK) and config.ca.exists()
+    if has_notifier and (remove_notifier := REMOVE_NOTIFIER.find()):
         remove_notifier(config)  # It has the passwords of the contacts.
     if ca_has_copy:
         shutil.rmtree(config.path.parent.parent / "ca")

@@ -31,7 +31,7 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.model.service_protection import Findings, Handback
 from hasys.node import jobs, witness_job_step
-from hasys.node.step_runner import FEATURE_STEPS, get_feature_handlers
+from hasys.node.feature_table import FEATURE_STEPS, get_feature_handlers
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.host.delegated_operations import CommandExecutor
 from hasys.reconciler.replicas.postgresql import database_requests

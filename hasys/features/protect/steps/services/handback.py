@@ -9,7 +9,7 @@ from pathlib import Path
 
 from hasys.directories.storage.metadata_removal import not_released_error, remove_metadata
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
-from hasys.features.protect.steps.services import manager_steps, takeover
+from hasys.features.protect.steps.services import takeover
 from hasys.features.protect.steps.services.boot_units import (
     POSTGRESQL_CONFIG_DIR,
     find_postgresql_config,
@@ -24,6 +24,7 @@ from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
 from hasys.model.unit_status import UnitStatus
 from hasys.node.config_discovery import load_local_config
+from hasys.node.feature_table import BEGIN_MANAGER_HANDBACK, REMOVE_MANAGER_UNIT
 from hasys.node.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file
@@ -43,8 +44,7 @@ def hand_back(request: Handback, node: str) -> Findings:
     """Remove what hasys added to the services. Start them if ``node``, which is this machine, has the current data."""
     is_holder = node == request.holder
     if MANAGER_UNIT in request.units:
-        manager_steps.adapt_listen_address(node)
-        manager_steps.remove_standby()
+        BEGIN_MANAGER_HANDBACK.require()(node)
     for directory in request.directories:
         wait_for_release(directory, node, partial(is_write_protected, directory))
     for cluster in request.databases:
@@ -80,7 +80,7 @@ def hand_back(request: Handback, node: str) -> Findings:
         _remove_takeover_files(status)  # Last, because a second run needs the record of the socket units.
     systemctl("daemon-reload")
     if MANAGER_UNIT in request.units and not is_holder:
-        manager_steps.remove_unused_manager_unit()
+        REMOVE_MANAGER_UNIT.require()()
     return Findings(
         warnings=tuple(notes)
         + tuple(

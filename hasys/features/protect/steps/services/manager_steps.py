@@ -12,6 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys import __version__
+from hasys.api.schema.node_steps import service_steps
+from hasys.api.schema.node_steps.base import Handlers
+from hasys.config import NodeConfig
 from hasys.config.state import records
 from hasys.features.protect.steps.services.packages import open_package_database
 from hasys.features.protect.steps.services.prerequisites import check_prerequisites
@@ -37,6 +40,24 @@ from hasys.workflows.progress import ignore_progress
 
 _MANAGER = SandboxedService("hasys-manager", "manager: web interface")
 _STANDBY = SandboxedService("hasys-manager-standby", "manager: redirect and emergency instance")
+
+
+def get_handlers(config: NodeConfig) -> Handlers:
+    node = config.name
+    return dict(
+        (
+            service_steps.manager_check.handled_by(lambda request: check_node(request, node)),
+            service_steps.manager_load.handled_by(load_protection),
+            service_steps.manager_install.handled_by(lambda protection: install(protection, node)),
+            service_steps.manager_start.handled_by(start_standby),
+            service_steps.manager_remove.handled_by(remove),
+        )
+    )
+
+
+def begin_handback(node: str) -> None:
+    adapt_listen_address(node)
+    remove_standby()
 
 
 def start_standby() -> None:

@@ -12,15 +12,13 @@ from hasys.api.schema.node_steps.base import (
 )
 from hasys.config import NodeConfig
 from hasys.config.state import records
-from hasys.features.protect.steps.services import job_steps, manager_steps, path_changes
+from hasys.features.protect.steps.services import job_steps, path_changes
 from hasys.features.protect.steps.services.handback import hand_back, remove_metadata_of
 from hasys.features.protect.steps.services.obstacles import check_other_writers
 from hasys.features.protect.steps.services.packages import open_package_database
 from hasys.features.protect.steps.services.prerequisites import check_prerequisites
 from hasys.features.protect.steps.services.takeover import read_socket_units, take_over
-from hasys.manager.protection.settings import load_protection
 from hasys.model.service_protection import Findings, Handback, Prerequisites
-from hasys.node.installation import notifier_service
 from hasys.node.programs import show_unit
 from hasys.node.step_runner import require_root
 from hasys.util import dataclass_json
@@ -72,12 +70,6 @@ def get_handlers(config: NodeConfig) -> Handlers:
             service_steps.save.handled_by(save),
             service_steps.load.handled_by(load),
             service_steps.forget.handled_by(forget),
-            service_steps.manager_check.handled_by(lambda request: manager_steps.check_node(request, node)),
-            service_steps.manager_load.handled_by(load_protection),
-            service_steps.manager_install.handled_by(lambda protection: manager_steps.install(protection, node)),
-            service_steps.manager_start.handled_by(manager_steps.start_standby),
-            service_steps.manager_remove.handled_by(manager_steps.remove),
-            *notifier_service.get_handlers(config).items(),
             *path_changes.get_handlers(config.data_dir, config.name).items(),
         )
     )
